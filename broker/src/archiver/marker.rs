@@ -161,7 +161,11 @@ impl Archiver {
 
     /// Returns when all that this master has written is durable.
     pub(super) async fn wait_until_durable(&self) -> Result<(), Refusal> {
-        let durability = self.log.begin_change().synced().allow_without_slave();
+        let durability = self
+            .log
+            .capture_durability()
+            .with_forced_fsync()
+            .allow_without_slave();
         durability.wait(&self.log, self.log.end()).await
     }
 

@@ -226,7 +226,7 @@ impl Archiver {
 
     /// Whether this broker is a master whose changes can become durable.
     fn is_writable_master(&self) -> bool {
-        !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
+        !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 
     /// The log offset from which a topic's messages still have to be archived.

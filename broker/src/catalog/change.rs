@@ -65,11 +65,15 @@ impl Catalog {
         edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<(T, PendingChange), Refusal> {
         // Require an fsync, but no slave: the name servers have the change, so it is not lost with this master.
-        let durability = self.log.begin_change().synced().allow_without_slave();
+        let durability = self
+            .log
+            .capture_durability()
+            .with_forced_fsync()
+            .allow_without_slave();
         self.log.refuse_on_slave()?;
-        self.log.refuse_changes()?;
+        self.log.check_changes_allowed()?;
         let result = self.change(edit).await?;
-        Ok((result, durability.until(self.log.end())))
+        Ok((result, durability.for_change_ending_at(self.log.end())))
     }
 
     /// Like [`Catalog::change_journalled`], but rechecks the requester's rights before each attempt.

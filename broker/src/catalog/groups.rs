@@ -153,7 +153,7 @@ impl Catalog {
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         // Fail now if the local deletion could not be made durable.
-        self.log.refuse_changes()?;
+        self.log.check_changes_allowed()?;
         let edit = |_: &Content, edits: &mut Edits| {
             edits.remove(Kind::Group, group);
             requester.recheck_access()

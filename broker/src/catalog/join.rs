@@ -64,9 +64,13 @@ impl Catalog {
         join: &Join,
     ) -> Result<Result<PendingChange, map::Refusal>, Refusal> {
         // The answer will wait until the changes below are fsynced.
-        let durability = self.log.begin_change().synced().allow_without_slave();
+        let durability = self
+            .log
+            .capture_durability()
+            .with_forced_fsync()
+            .allow_without_slave();
         self.log.refuse_on_slave()?;
-        self.log.refuse_changes()?;
+        self.log.check_changes_allowed()?;
         // Record that the cluster has a catalog. From here on, all changes of settings go through it.
         self.log.catch_up.on_name_server_answer(true);
         let mut sync = self.lock_sync().await;
@@ -102,7 +106,7 @@ impl Catalog {
         })?;
         drop(content);
         self.propose_missing_entries(&mut sync).await?;
-        Ok(Ok(durability.until(self.log.end())))
+        Ok(Ok(durability.for_change_ending_at(self.log.end())))
     }
 
     fn local_values(&self) -> BTreeMap<String, Opaque> {
@@ -248,7 +252,11 @@ impl Catalog {
         if !self.restore_marker().exists() {
             return Ok(());
         }
-        let durability = self.log.begin_change().synced().allow_without_slave();
+        let durability = self
+            .log
+            .capture_durability()
+            .with_forced_fsync()
+            .allow_without_slave();
         may_block(|| {
             let mut writer = self.log.journal.writer()?;
             writer.write(

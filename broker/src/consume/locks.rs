@@ -49,7 +49,7 @@ impl Locking {
     ) -> Result<(PendingChange, Vec<MessageQueue>), Refusal> {
         self.check_names(&body)?;
         remove_duplicates(&mut body.mq_set);
-        let durability = self.log.begin_change().allow_without_slave();
+        let durability = self.log.capture_durability().allow_without_slave();
         let group = &body.consumer_group;
         let client = &body.client_id;
         let mut writer = self.log.journal.writer()?;
@@ -65,7 +65,7 @@ impl Locking {
         // Fail if changes cannot become durable. With elected masters this applies even to mere renewals: a master that
         // has lost its slaves may have been replaced by one that grants the same queues.
         if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {
-            self.log.refuse_changes()?;
+            self.log.check_changes_allowed()?;
         }
         let refusal = self.truncate_to_limit(group, &mut newly_locked);
         writer.write(newly_locked.into_iter().map(|queue| Change::Lock {
@@ -88,7 +88,7 @@ impl Locking {
         }
         // Wait for all lock records: a renewed lock may have been granted a moment ago, by a request that is not
         // durable yet.
-        Ok((durability.until(writer.locks_end()), granted))
+        Ok((durability.for_change_ending_at(writer.locks_end()), granted))
     }
 
     /// Limits the length of the names, because the journal repeats them for each queue.
@@ -130,7 +130,7 @@ impl Locking {
     }
 
     pub(crate) fn unlock(&self, mut body: LockBatchBody) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().allow_without_slave();
+        let durability = self.log.capture_durability().allow_without_slave();
         let group = &body.consumer_group;
         let mut writer = self.log.writer()?;
         body.mq_set
@@ -143,7 +143,7 @@ impl Locking {
             at_ms: 0,
         };
         writer.write(body.mq_set.into_iter().map(free))?;
-        Ok(durability.until(writer.locks_end()))
+        Ok(durability.for_change_ending_at(writer.locks_end()))
     }
 
     /// On a master: frees the queues whose locks have expired. If that fails, they can be taken over all the same.

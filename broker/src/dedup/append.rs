@@ -159,7 +159,7 @@ impl Dedup {
     /// acknowledged without one. A full disk is no error here, since a duplicate needs no space; that is why this uses
     /// the laxer check for metadata writes (`check_journal`).
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
-        self.log.refuse_changes()?;
+        self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();
         gate.check_journal()
             .map_err(|error| Refusal::from_append_error(&self.store, &error))

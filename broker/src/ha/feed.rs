@@ -316,7 +316,7 @@ impl Replication {
             last_file: log.next_file_start(end).get() - log.file_size(),
             end: end.get(),
             end_at_start: self.slaves.end_at_start(),
-            sent_before: self.slaves.sent_before(peer),
+            sent_before: self.slaves.highest_offset_sent_to(peer),
         }
     }
 

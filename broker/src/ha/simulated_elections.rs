@@ -75,8 +75,8 @@ struct SimulatedBroker {
 
 impl SimulatedBroker {
     fn start(id: usize, disk: Disk, now: Duration) -> Self {
-        // `limit` is the log length at which appends fail: 0 blocks writes, and `usize::MAX` allows them.
-        disk.log.0.borrow_mut().limit = 0;
+        // `max_entries` is the log length at which appends fail: 0 blocks writes, and `usize::MAX` allows them.
+        disk.log.0.borrow_mut().max_entries = 0;
         Self {
             is_up: true,
             role_machine: RoleMachine::with_elections(
@@ -85,7 +85,7 @@ impl SimulatedBroker {
                 LEASE,
                 now,
             ),
-            journal: disk.log.journal(),
+            journal: disk.log.open_journal(),
             is_master: false,
             master: None,
             admitted_in_epoch: None,
@@ -110,7 +110,7 @@ impl SimulatedBroker {
     /// it.
     fn takes_requests(&self, now: Duration) -> bool {
         let holds = |id| self.leases.get(&id).is_some_and(|until| *until >= now);
-        self.role_machine.phase() == Phase::Leading && self.in_sync.may_take_over().all(holds)
+        self.role_machine.phase() == Phase::Leading && self.in_sync.electable_slaves().all(holds)
     }
 }
 
@@ -301,7 +301,7 @@ impl World {
                     .journal
                     .writer()
                     .and_then(|mut writer| writer.write_buffered());
-                broker.disk.log.0.borrow_mut().limit = 0;
+                broker.disk.log.0.borrow_mut().max_entries = 0;
             }
             // `Event::Drained` comes in a later step.
             Action::Drain => {}
@@ -345,7 +345,7 @@ impl World {
     fn demote(&mut self, id: usize) {
         let broker = &mut self.brokers[id];
         let epoch = std::mem::take(&mut broker.is_master).then(|| broker.epoch());
-        broker.journal.follow();
+        broker.journal.stop_being_master();
         broker.in_sync = InSync::default();
         broker.master = None;
         broker.leases.clear();
@@ -377,10 +377,10 @@ impl World {
         let now_ms = self.time_ms();
         let all_lost = self.all_in_sync_lost_messages_before(self.brokers[id].epoch());
         let broker = &mut self.brokers[id];
-        broker.journal.lead(now_ms).unwrap();
-        broker.disk.log.0.borrow_mut().limit = usize::MAX;
+        broker.journal.become_master(now_ms).unwrap();
+        broker.disk.log.0.borrow_mut().max_entries = usize::MAX;
         broker.is_master = true;
-        broker.in_sync.begin(&sync_inputs);
+        broker.in_sync.start_as_master(&sync_inputs);
         broker.in_sync.resume(sync_inputs.end, &sync_inputs);
         let kept = common_prefix_len(&self.acknowledged, &broker.disk.log.0.borrow().entries);
         // The new master may lack messages. It can have been elected only because all in-sync brokers lack some, so

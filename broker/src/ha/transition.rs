@@ -385,8 +385,8 @@ impl Replication {
             self.forwarding.on_demoted();
         }
         apply_role(&self.config, BrokerRole::Slave, self.identity.id);
-        self.log.journal.follow();
-        self.log.catch_up.follow();
+        self.log.journal.stop_being_master();
+        self.log.catch_up.on_become_slave();
         self.slaves.step_down().await;
         self.store.reconfigure(&self.config.get().store_config());
         self.master.forget();
@@ -437,7 +437,7 @@ impl Replication {
         let role = self.role.files.role_as_master();
         blocking(move || replication.take_over_tables(is_clean)).await?;
         self.forwarding.end();
-        self.slaves.lead(role, log_end);
+        self.slaves.become_master(role, log_end);
         self.log.expiry_clock.on_promotion();
         // A master always has `brokerId` 0.
         apply_role(&self.config, role, 0);
@@ -445,7 +445,7 @@ impl Replication {
         // settings (the catalog). That holds only after a clean handover by an operator's command.
         self.log
             .catch_up
-            .lead(is_clean && !self.role.uses_elections());
+            .on_become_master(is_clean && !self.role.uses_elections());
         self.slaves.refresh(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
@@ -540,7 +540,7 @@ impl Replication {
             is_empty || has_external_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
         self.log
             .journal
-            .lead(self.log.expiry_clock.last_lock_renewal_ms())?;
+            .become_master(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
         // Consumer offsets may lie beyond the ends of their queues in two cases: they come from a file that is newer
         // than the log, or old log files were deleted, after which an earlier release may have lost the numbering of an

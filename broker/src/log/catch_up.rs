@@ -1,6 +1,8 @@
-//! Tracks whether this broker's metadata tables have caught up with the catalog (the cluster-wide settings that the
-//! name servers keep). The `catalog` module advances the phase. Other services read it to decide whether to serve
-//! clients, and whether filters and retention may drop messages.
+//! Tracks whether this broker's metadata tables have caught up with the catalog, the cluster-wide settings that the
+//! name servers keep. A broker set (a master and its slaves) that has *joined* the catalog keeps a copy of it.
+//!
+//! The `catalog` module advances the `Phase`. Other services read it to decide whether to serve clients, and whether
+//! filters and retention may drop messages, which would be irreversible if their settings were outdated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +26,7 @@ pub(crate) enum Phase {
     Stale,
     /// The broker has caught up, or knows of no catalog.
     Current,
-    /// Producers and consumers are refused until this broker set (a master and its slaves) has joined the catalog.
+    /// Producers and consumers are refused until this broker set has joined the catalog.
     AdminsOnly,
 }
 
@@ -34,7 +36,8 @@ impl Phase {
     }
 }
 
-/// A phase within a term. A term begins with a start, a change of role, or the news that there is a catalog.
+/// A phase with its term. The term is a local counter that increases at startup, on a change of role, and when the
+/// broker learns of a catalog. It keeps catch-up work that began earlier from changing the phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TermPhase {
     pub(crate) term: u64,
@@ -61,7 +64,7 @@ impl Log {
         let topics = &mut body.topic_config_table;
         topics.retain(|_, topic| !self.catch_up.is_unassigned(topic));
         if self.catch_up.state().phase == Phase::AdminsOnly {
-            // Tools find a broker by its system topics.
+            // Register only the system topics, so that admin tools find this broker but clients do not.
             let system = system_topics(&self.config());
             topics.retain(|name, _| {
                 name != AUTO_CREATE_TOPIC && system.iter().any(|topic| topic.topic_name == *name)
@@ -99,13 +102,13 @@ impl CatalogCatchUp {
         self.serves.load(Ordering::Acquire)
     }
 
-    /// Whether settings may drop messages.
+    /// Whether the settings are up to date, so that filters and retention may drop messages.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Acquire)
     }
 
-    /// Whether this master is waiting after a failover, as opposed to a start, before which its tables may have been
-    /// edited by hand.
+    /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. False after a
+    /// restart, before which its tables may have been edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
     }
@@ -118,7 +121,8 @@ impl CatalogCatchUp {
         self.state.until(is_reached).await
     }
 
-    /// Whether the catalog has taken a topic away from this set, which only keeps its messages.
+    /// Whether the catalog no longer assigns this topic to this set. The set then only keeps the topic's stored
+    /// messages.
     pub(crate) fn is_unassigned(&self, topic: &TopicConfig) -> bool {
         Placement::of(topic) == Placement::NONE && self.has_catalog()
     }
@@ -142,9 +146,9 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// Called when this broker becomes master. After a handover it need not wait, since it has all that the old master
-    /// had.
-    pub(crate) fn lead(&self, is_handover: bool) {
+    /// Called when this broker becomes master. After a planned handover it need not wait, since it has all that the old
+    /// master had.
+    pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
         // After a failover, wait if the set has joined a catalog, or this broker was still catching up.
@@ -154,7 +158,7 @@ impl CatalogCatchUp {
     }
 
     /// Called when this broker is no longer master.
-    pub(crate) fn follow(&self) {
+    pub(crate) fn on_become_slave(&self) {
         self.begin_term(false);
     }
 

@@ -24,7 +24,7 @@ pub(crate) enum DiskAllowance {
 impl Log {
     /// Locks the journal for appending copies. Fails while the store refuses messages.
     pub(crate) fn writer_for_copies(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
-        self.refuse_messages()?;
+        self.check_accepts_messages()?;
         self.journal.writer()
     }
 
@@ -58,7 +58,9 @@ impl Log {
             let Ok(stored) = stored else { continue };
             let origin = Origin::decode(copy.prepared_transaction_offset);
             writer.record_progress(
-                origin.and_then(|origin| origin.progress(copy.topic, stored.queue_offset.get())),
+                origin.and_then(|origin| {
+                    origin.implied_change(copy.topic, stored.queue_offset.get())
+                }),
             );
         }
         Ok(outcomes)

@@ -1,5 +1,8 @@
 //! Waits until an appended message or metadata change is durable: fsynced and replicated to slaves, as far as
 //! `flushDiskType` and `brokerRole` require. No request that changes anything is answered with `SUCCESS` before that.
+//!
+//! A send computes a `DurabilityWait` and passes it to `when_durable`. Any other change first captures a `Durability`,
+//! then appends, and then waits, either directly or through a `PendingChange`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,20 +47,20 @@ impl Log {
                 self.store.log().max_offset().get(),
                 store_config.ha_slave_fallbehind_max,
             );
-        // An elected master with `minInSyncReplicas` above 1 accepts nothing without a slave, so it must have just
-        // stepped down. The wait fails at once.
-        let is_replaced = needs_replication
+        // An elected master with `minInSyncReplicas` above 1 accepts no append without a slave. If it has no slave
+        // right after an append, it must have just stepped down, and the wait has to fail.
+        let has_stepped_down = needs_replication
             && !has_slave
             && store_config.enable_controller_mode
             && store_config.min_in_sync_replicas > 1;
         let timeout = Duration::from_millis(store_config.slave_timeout.max(0) as u64);
         DurabilityWait {
             needs_fsync: store_config.flush_disk_type == FlushDiskType::SyncFlush,
-            // A replaced master gets a deadline that has already passed.
+            // After a step-down, the deadline has already passed, so the wait fails at once.
             slave_deadline: has_slave
                 .then(|| started + timeout)
-                .or(is_replaced.then_some(started)),
-            lacks_slave: needs_replication && !has_slave && !is_replaced,
+                .or(has_stepped_down.then_some(started)),
+            lacks_slave: needs_replication && !has_slave && !has_stepped_down,
         }
     }
 
@@ -107,13 +110,13 @@ impl Log {
 
     /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers treat that timeout as
     /// a success, but resend after an error.
-    pub(crate) fn for_producer(&self, result: WaitOutcome) -> WaitOutcome {
+    pub(crate) fn outcome_for_producer(&self, result: WaitOutcome) -> WaitOutcome {
         let code = result?;
         let store_config = &self.config.get().store;
         // A failover may lose the message if it needed more than one replica, or if this broker can no longer write as
         // master.
         let may_be_lost =
-            || store_config.min_in_sync_replicas > 1 || self.refuse_changes().is_err();
+            || store_config.min_in_sync_replicas > 1 || self.check_changes_allowed().is_err();
         if code == response::FLUSH_SLAVE_TIMEOUT
             && store_config.enable_controller_mode
             && may_be_lost()
@@ -125,7 +128,7 @@ impl Log {
     }
 
     /// Captures the durability requirements. Call this before making a change whose answer waits for durability.
-    pub(crate) fn begin_change(&self) -> Durability {
+    pub(crate) fn capture_durability(&self) -> Durability {
         Durability {
             config: self.config.to_arc(),
             forces_fsync: false,
@@ -134,8 +137,8 @@ impl Log {
     }
 }
 
-/// How safe a change other than a send must be before it is answered. It keeps the role from before the change: a master that
-/// steps down in between must not answer as if it needed no slaves.
+/// The durability requirements of a change other than a send. They use the configuration from before the change: a
+/// master that becomes a slave meanwhile would otherwise conclude that it need not wait for replication.
 #[derive(Clone)]
 pub(crate) struct Durability {
     config: Arc<BrokerConfig>,
@@ -145,7 +148,7 @@ pub(crate) struct Durability {
 
 impl Durability {
     /// Requires an fsync even with `ASYNC_FLUSH`.
-    pub(crate) fn synced(self) -> Self {
+    pub(crate) fn with_forced_fsync(self) -> Self {
         Self {
             forces_fsync: true,
             ..self
@@ -153,12 +156,12 @@ impl Durability {
     }
 
     /// Binds the requirements to a change that ends at the log offset `end`.
-    pub(crate) fn until(self, end: i64) -> PendingChange {
+    pub(crate) fn for_change_ending_at(self, end: i64) -> PendingChange {
         PendingChange(Some((self, end)))
     }
 
-    /// Lets the change succeed on a `SYNC_MASTER` that may accept messages without a slave, and has none. Meant for
-    /// changes without which consumers cannot continue.
+    /// Lets the change succeed if no slave is available, provided that this `SYNC_MASTER` is allowed to work alone.
+    /// Meant for changes without which consumers cannot continue.
     pub(crate) fn allow_without_slave(self) -> Self {
         Self {
             needs_slave: false,
@@ -167,7 +170,7 @@ impl Durability {
     }
 
     /// Whether an appended change may be answered at once.
-    pub(crate) fn is_met(&self, log: &Log) -> bool {
+    pub(crate) fn needs_no_wait(&self, log: &Log) -> bool {
         let required = self.required_wait(log);
         !required.must_wait() && !required.lacks_slave && !self.config.is_slave()
     }
@@ -187,9 +190,10 @@ impl Durability {
         }
     }
 
-    /// Returns when the log is durable up to `end`, or with the reason why that is not known.
+    /// Waits until the log is durable up to `end`. Fails if that cannot be confirmed.
     pub(crate) async fn wait(&self, log: &Arc<Log>, end: i64) -> Result<(), Refusal> {
-        // The captured configuration is a slave's, so it does not say what a master has to wait for.
+        // This broker was a slave when the requirements were captured, and became master before the append. A slave's
+        // configuration does not say what to wait for.
         if self.config.is_slave() {
             let reason = "This broker became master while it made the change: try again";
             return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
@@ -202,7 +206,8 @@ impl Durability {
     }
 }
 
-/// A change that is appended. It may be answered when it is durable.
+/// An appended change whose request may be answered once it is durable. Holds its requirements and the log offset of
+/// its end.
 #[must_use = "the answer has to wait for it"]
 pub(crate) struct PendingChange(Option<(Durability, i64)>);
 
@@ -214,10 +219,10 @@ impl PendingChange {
     pub(crate) fn is_durable(&self, log: &Log) -> bool {
         self.0
             .as_ref()
-            .is_none_or(|(durability, _)| durability.is_met(log))
+            .is_none_or(|(durability, _)| durability.needs_no_wait(log))
     }
 
-    /// Returns when the change is durable, or with the reason why that is not known.
+    /// Waits until the change is durable. Fails if that cannot be confirmed.
     pub(crate) async fn wait(&self, log: &Arc<Log>) -> Result<(), Refusal> {
         match &self.0 {
             Some((durability, end)) => durability.wait(log, *end).await,

@@ -1,5 +1,6 @@
 //! Exports the metadata tables (topics, groups, consumer offsets and delay offsets) to RocketMQ's JSON files in
-//! `config/`, periodically and at shutdown. The journal in the commit log remains the source of truth.
+//! `config/`, periodically and at shutdown. The source of truth is the *journal*: the records of metadata changes in
+//! the commit log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +16,12 @@ use crate::state::Tables;
 
 use super::Log;
 
-/// Two exports of a table are at least this many times the duration of an export apart.
+/// If an export takes time `t`, the table's next export starts no sooner than `THROTTLE_FACTOR * t` after it began.
 const THROTTLE_FACTOR: u32 = 20;
 
 /// When a file is exported next, and the version of its table at the last export.
 #[derive(Clone, Copy)]
-struct Schedule {
+struct ExportSchedule {
     name: &'static str,
     throttled_until: Instant,
     last_check: Instant,
@@ -35,7 +36,7 @@ impl Log {
         settings_changed: &Notify,
     ) {
         let now = Instant::now();
-        let mut files = [TOPICS, GROUPS, OFFSETS, DELAYS].map(|name| Schedule {
+        let mut files = [TOPICS, GROUPS, OFFSETS, DELAYS].map(|name| ExportSchedule {
             name,
             throttled_until: now,
             last_check: now,
@@ -61,7 +62,7 @@ impl Log {
         }
     }
 
-    fn next_export(&self, file: &Schedule) -> Instant {
+    fn next_export(&self, file: &ExportSchedule) -> Instant {
         let config = self.config.get();
         let period = match file.name {
             DELAYS => config.store.flush_delay_offset_interval,
@@ -71,7 +72,7 @@ impl Log {
             .max(file.last_check + Duration::from_millis(period.max(100) as u64))
     }
 
-    fn export_if_due(&self, file: &mut Schedule) {
+    fn export_if_due(&self, file: &mut ExportSchedule) {
         let started = Instant::now();
         if self.next_export(file) > started {
             return;
@@ -96,14 +97,16 @@ impl Log {
 
     /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // If the journal has lost records (a gap), its repair needs the files as they were before.
+        // Do not export while the journal has lost records (a gap). The tables may then be incomplete, and the repair
+        // needs the earlier files.
         if self.journal.gap().is_some() {
             return false;
         }
         let content = || {
             let content = table_json(self.tables(), name, Fastjson);
-            // Fsync the log first: RocketMQ would trust offsets whose messages a power cut has removed. The store logs
-            // a failed fsync.
+            // Fsync the log before exporting offsets. Otherwise, after a power cut, the file could have offsets beyond
+            // the surviving messages, and a RocketMQ broker started on this store would trust them. The store itself
+            // logs a failed fsync.
             if matches!(name, OFFSETS | DELAYS) {
                 let _ = self.store.log_store().flush();
             }
@@ -120,12 +123,13 @@ impl Log {
         for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
             self.export(name);
         }
-        if let Err(error) = self.journal.log().exports.finish() {
+        if let Err(error) = self.journal.log().exports.forget_previous_checksums() {
             tracing::error!(%error, "cannot save");
         }
         self.save_filters();
     }
 
+    /// Saves the consumer groups' SQL filters, dropping those that have had no consumer for `filterDataCleanTimeSpan`.
     fn save_filters(&self) {
         let keep_ms = self.config.get().broker.filter_data_clean_time_span;
         self.tables().filters.save(self.clock.now_ms(), keep_ms);

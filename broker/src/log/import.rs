@@ -1,6 +1,8 @@
-//! At startup, imports the metadata tables (topics, groups and offsets) from the JSON files in `config/`, if an
-//! operator, RocketMQ or an earlier release has written them. Otherwise the tables come from the journal, the metadata
-//! records in the commit log.
+//! At startup, imports the metadata tables (topics, groups and offsets) from the JSON files in `config/`.
+//!
+//! Normally the tables are built from the journal (the metadata records in the commit log), and the files are only
+//! exports, whose checksums the broker saves in a checksum file. A file that does not match its checksum is "foreign":
+//! an operator, RocketMQ or an earlier release has written it, and it may replace its table.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,7 +27,7 @@ use super::exports::legacy;
 /// How many of the changes that a file makes are logged.
 const MAX_LOGGED_CHANGES: usize = 100;
 
-/// Replaces each table whose file somebody else has written, and all of them if the log has no journal.
+/// Replaces each table whose file is foreign and acceptable, and all tables if the log has no journal.
 pub(crate) fn import_files(
     journal: &Journal<StoreLog>,
     config: &BrokerConfig,
@@ -33,8 +35,9 @@ pub(crate) fn import_files(
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    // Import nothing on the first start after an upgrade (no checksum file yet) if the log's last master wrote a
-    // journal. The earlier release was then that master's slave, and its files lag behind the log.
+    // This is the first start after an upgrade (no checksum file yet), and yet the latest master has written journal
+    // records to this log. So this broker was the slave of an already upgraded master. Its files lag behind the
+    // journal, and must not be imported.
     if !exports.has_checksum_file()
         && journal
             .last_record()
@@ -44,19 +47,18 @@ pub(crate) fn import_files(
     }
     let has_journal = journal.is_source_of_tables();
     for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
-        // A file is foreign if its checksum is not that of an export by this broker.
         if has_journal && !exports.is_foreign(name)? {
             continue;
         }
         let path = exports.path(name);
-        if has_journal && !replaces_table(name, &path, journal.log(), config) {
+        if has_journal && !accept_or_quarantine(name, &path, journal.log(), config) {
             continue;
         }
-        let content = || {
+        let table_as_json = || {
             serde_json::from_slice::<Value>(&table_json(tables, name, Flavour::Standard))
                 .unwrap_or_default()
         };
-        let before = has_journal.then(content);
+        let before = has_journal.then(table_as_json);
         journal.replace_tables(|| {
             match name {
                 TOPICS => {
@@ -73,7 +75,7 @@ pub(crate) fn import_files(
             Ok::<(), AtomicFileError>(())
         })?;
         if let Some(before) = before {
-            log_changes(&path, &before, &content());
+            log_changes(&path, &before, &table_as_json());
         }
     }
     Ok(())
@@ -110,9 +112,9 @@ fn list_changes(json_path: &str, before: &Value, after: &Value, changes: &mut Ve
     }
 }
 
-/// Whether a file that this broker did not export takes precedence over the journal. Logs the decision, and quarantines
-/// a refused file.
-fn replaces_table(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig) -> bool {
+/// Returns true if a foreign file is to replace its table. Otherwise keeps a copy of the file as `*.json.refused`. Logs
+/// the decision.
+fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig) -> bool {
     let Some(reason) =
         validation_error(name, path).or_else(|| edit_refusal(log, config).map(str::to_owned))
     else {
@@ -130,11 +132,12 @@ fn replaces_table(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig
     false
 }
 
-/// Why this broker accepts no edited file, if so.
+/// The reason why this broker accepts no edited files, or `None` if it accepts them.
 fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     if config.store.enable_controller_mode {
-        // Refuse edits once the store is replicated (has epochs) and has exported its files. Corruption looks like an
-        // edit, and would replace the intact tables of all replicas if this broker were elected.
+        // With elected masters, refuse edits once the store has taken part in replication (it has master epochs) and
+        // has exported its files. Corruption looks like an edit, and would replace the intact tables of all replicas if
+        // this broker were elected.
         (log.has_epochs() && log.exports.has_checksums()).then_some(
             "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
         )
@@ -144,7 +147,8 @@ fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     }
 }
 
-/// Why an existing file is invalid, if it is. Its backup is no substitute, being older than the journal.
+/// The reason why a file is invalid, or `None` if it is valid or unreadable. The file's backup is not tried, because it
+/// is older than the journal.
 fn validation_error(name: &str, path: &Path) -> Option<String> {
     let bytes = std::fs::read(path).ok()?;
     let json = user_text::decode(&bytes);

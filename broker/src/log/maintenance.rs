@@ -1,6 +1,9 @@
-//! Periodic maintenance of the journal (the metadata changes in the commit log). On each tick, a slave applies new
-//! records, and a master writes buffered offset commits and, when due, a snapshot of the metadata tables. Both keep
-//! retention from deleting log files that are still needed.
+//! Periodic maintenance of the journal: the metadata changes in the commit log, from which the metadata tables are
+//! built. A *snapshot* is a full copy of the tables in the journal. The log must be kept from the latest snapshot on,
+//! so old log files can be deleted only after a newer snapshot is written.
+//!
+//! On each tick, a slave applies new records, and a master writes buffered offset commits and, when due, a snapshot.
+//! Both keep retention from deleting log files that are still needed.
 
 use std::sync::atomic::Ordering;
 
@@ -12,11 +15,12 @@ use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 use super::Log;
 
-/// With free space for fewer log files than this, the disk's reserved space is about to be reached.
+/// The disk counts as nearly full when it has room for fewer log files than this.
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Makes the next tick write a snapshot: for a slave whose log has none, or to supersede corrupt records.
+    /// Makes the next tick write a snapshot: for a slave whose log has none, or to make corrupt journal records
+    /// unnecessary.
     pub(crate) fn request_snapshot(&self) {
         self.snapshot_requested.store(true, Ordering::Release);
     }
@@ -49,8 +53,10 @@ impl Log {
     }
 
     /// Lets retention delete the log up to the lowest offset that the snapshot, the archive or other users need.
-    /// `others_keep_from` is given the offset up to which the log is on disk and confirmed, and returns the first
-    /// offset that the other users need. `reserve` is given the maximum size of the next snapshot.
+    ///
+    /// `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it. `others_keep_from`
+    /// is called with the offset up to which the log is flushed and replicated, and returns the first offset that the
+    /// other users need.
     pub(crate) fn advance_retention(
         &self,
         reserve: impl FnOnce(i64),
@@ -60,12 +66,12 @@ impl Log {
         self.journal.try_with_retention_needs(|needs| {
             let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
             let snapshot_from = match needs.snapshot {
-                // Leave the retention limit unchanged: a power cut or a failover may still remove a new snapshot, and
-                // then the one before it is needed.
+                // The latest snapshot is not durable yet. A power cut or a failover may still remove it, and then the
+                // one before it is needed, so leave the retention limit unchanged.
                 Some(snapshot) if snapshot.end > durable_end => None,
                 Some(snapshot) => Some(snapshot.start),
-                // No snapshot yet. Keep what is not dispatched, since the first snapshot may arrive there before the
-                // next tick.
+                // No snapshot yet. Keep the part of the log that is not in the consume queues yet, since the first
+                // snapshot may arrive there before the next tick.
                 None => Some(self.store.dispatcher().position().get()),
             };
             if let Some(len) = needs.next_snapshot_len {
@@ -120,8 +126,8 @@ impl Log {
             );
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
-        // The snapshot blocks retention if it lies below the offset up to which this broker or a slave wants to delete
-        // its log. If only the archive or a delayed message does, more snapshots would just use up disk space.
+        // Write a new snapshot if the current one lies in log files that this broker or a slave wants to delete. If
+        // only the archive or a delayed message keeps those files, a new snapshot would free nothing.
         let blocks_retention = self
             .wants_to_delete()
             .max(self.slave_wants_to_delete())
@@ -131,8 +137,8 @@ impl Log {
             || writer.is_snapshot_due(self.store.log().file_size(), blocks_retention)
     }
 
-    /// Whether the disk is nearly full and the snapshot is in the oldest log file. Growing consume queues can take a
-    /// whole log file's worth of the reserved space, so the snapshot has to move before that.
+    /// Whether the disk is nearly full and the snapshot is in the oldest log file. A new snapshot must then be written
+    /// early, because growing consume queues can use up a whole log file's worth of the space reserved for it.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
         internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()
@@ -152,7 +158,7 @@ impl Log {
             // Only a master gets a writer. A slave applies the new records.
             return self.journal.catch_up_and_mark_exports();
         };
-        // Offsets are written even if the snapshot has no room.
+        // Return a failure of the snapshot only at the end, so that the buffered offsets are written anyway.
         let snapshot = if is_due {
             self.write_snapshot()
         } else {

@@ -5,18 +5,20 @@
 //! | module | what |
 //! |---|---|
 //! | `records` | builds, appends and reads single records |
-//! | `exports` | the files in `config/`, in RocketMQ's form |
+//! | `exports` | tracks the JSON copies of the tables in `config/`, which have RocketMQ's format |
 //! | `journal` | builds the tables from the log, and is the only way to change them |
 //! | `slaves` | the connected slaves, and the changes that wait for them |
-//! | `durable` | when a change may be answered |
-//! | `catch_up` | whether the tables have caught up with the cluster's catalog |
+//! | `durable` | waits until a change is flushed and replicated as configured |
+//! | `catch_up` | whether the tables have caught up with the catalog, the cluster-wide settings at the name servers |
 //! | `copies` | appends copies of delayed and transactional messages |
 //! | `damage` | refusals while a corrupt part of the log awaits repair |
 //! | `maintenance` | periodic work on the journal |
 //! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
-//! | `scrub` | the pace and the findings of the store's scrub |
-//! | `import`, `complete`, `export` | read the tables from their files, and write them there |
+//! | `scrub` | the rate and results of the background scan for corruption |
+//! | `purged` | whether a record that is still in the log is logically deleted |
+//! | `import`, `export` | read the tables from the JSON files, and write them there |
+//! | `complete` | fills in the tables from those files when journal records are lost |
 
 mod catch_up;
 mod complete;
@@ -71,9 +73,9 @@ pub(crate) struct Log {
     pub(crate) last_backup_ms: AtomicI64,
     /// Why the journal's last maintenance tick has failed.
     tick_error: Mutex<Option<String>>,
-    /// A slave has asked for a snapshot.
+    /// Whether a slave has asked the master to write a full snapshot of the tables to the journal.
     snapshot_requested: AtomicBool,
-    /// The archive needs the log from this offset on.
+    /// The log from this offset on must be kept, because it is not uploaded to the archive (long-term storage) yet.
     archive_from: AtomicI64,
     slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
@@ -126,7 +128,7 @@ impl Log {
     /// Locks the journal for a change that will be acknowledged to a client. Fails if the change could not become
     /// durable.
     pub(crate) fn writer(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
-        self.refuse_changes()?;
+        self.check_changes_allowed()?;
         self.journal.writer()
     }
 
@@ -142,9 +144,9 @@ impl Log {
 
     /// Fails if a metadata change could not become durable. A full disk does not count, since space is reserved for the
     /// journal.
-    pub(crate) fn refuse_changes(&self) -> Result<(), Refusal> {
-        // `shut` says why the store refuses writes. `Slave`: this broker is a slave or hands over. `FewCopies`: the
-        // state of its replicas does not allow writes.
+    pub(crate) fn check_changes_allowed(&self) -> Result<(), Refusal> {
+        // `shut` returns why the store's write gate is closed. `Slave`: this broker is a slave or is handing over its
+        // role. `FewCopies`: too few replicas are available.
         match self.store.log_store().gate().shut() {
             Some((Shut::Slave | Shut::FewCopies, why)) => Err(Refusal::from_append_error(
                 &self.store,
@@ -155,7 +157,7 @@ impl Log {
     }
 
     /// Fails while the store accepts no messages from producers.
-    pub(crate) fn refuse_messages(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_accepts_messages(&self) -> Result<(), Refusal> {
         let gate = self.store.log_store().gate();
         gate.check()
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
@@ -167,7 +169,8 @@ impl Log {
         slaves::must_restore(&self.config.get(), &self.store)
     }
 
-    /// Whether consumers may already have read messages that are not in the queues of this master yet.
+    /// Whether this new master's consume queues may still lack messages that consumers have already read: it has to
+    /// restore the end of its log, or has not indexed all of it yet.
     pub(crate) fn awaits_messages(&self) -> bool {
         self.must_restore() || self.store.dispatcher().position().get() < self.slaves.end_at_start()
     }

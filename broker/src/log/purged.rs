@@ -21,7 +21,7 @@ impl Log {
         topic: &str,
         before_ms: Option<i64>,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.begin_change().synced();
+        let durability = self.capture_durability().with_forced_fsync();
         let mut writer = self.writer()?;
         let tables = self.tables();
         let edit = tables.low_watermarks.get(topic).and_then(|watermark| {
@@ -31,7 +31,7 @@ impl Log {
         });
         let changes = ArchiveEdit::changes(topic, edit, writer.max_queues_per_change());
         writer.write(changes)?;
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     /// Whether a record's message has expired, was purged, or was deleted with its topic. The sender of a delayed or

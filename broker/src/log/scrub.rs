@@ -1,5 +1,6 @@
 //! Runs the store's scrub, a background check of the commit log, consume queues and index for corruption, at the
-//! configured rate. Reports its findings to operators.
+//! configured rate. A *pass* checks the whole store once, in small steps. Faults found in queues or index are reported
+//! to operators as a warning.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -18,18 +19,19 @@ use crate::config::BrokerConfig;
 /// Interval for rereading the configured rate while the scrub is idle. The first pass also begins this long after the
 /// start.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
-/// Bytes checked in one step. Slightly less than the mebibyte that the store reads at once, so that this read includes
-/// the step's last record.
+/// Bytes checked in one step. The store reads 1 MiB at a time. A step is slightly smaller, so that the same read also
+/// covers a record that crosses the step's end.
 const STEP_BYTES: u64 = 960 << 10;
-/// A shorter log is scrubbed only as often as a log with this number of files.
+/// A new pass starts no sooner than scrubbing this many log files would take, so that a small log is not scrubbed
+/// continuously.
 const MIN_FILES_PER_PASS: i64 = 16;
 
 /// The scrub of a broker's store.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     remaining_bytes: AtomicI64,
-    /// The number of findings before the last clean pass. These no longer cause a warning.
-    past_findings: AtomicU64,
+    /// The fault count at the end of the last pass that found nothing new. Only faults beyond it cause a warning.
+    cleared_faults: AtomicU64,
     /// The last error. Cleared by a pass without errors.
     error: Mutex<Option<String>>,
 }
@@ -71,7 +73,7 @@ impl Scrub {
         rate: impl Fn() -> u64,
         stopping: &CancellationToken,
     ) -> Result<(), JoinError> {
-        let (findings_before, mut last_error) = (findings(store), None);
+        let (faults_before, mut last_error) = (fault_count(store), None);
         let shared = store.clone();
         let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
         // Bytes that were checked, and for which the rate limit still requires a sleep.
@@ -102,11 +104,11 @@ impl Scrub {
             }
         }
         *self.error.lock() = last_error;
-        // A pass without new findings clears the warning. The first pass does not, since it may end before anybody has
-        // seen the findings from startup.
+        // A pass without new faults clears the warning. The first pass does not, since it may end before anybody has
+        // seen the warning about faults found at startup.
         let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
-        if findings(store) == findings_before && passes > 1 {
-            self.past_findings.store(findings_before, Ordering::Relaxed);
+        if fault_count(store) == faults_before && passes > 1 {
+            self.cleared_faults.store(faults_before, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -126,7 +128,7 @@ impl Scrub {
 
     /// A warning if corruption was recently found in the consume queues or the index.
     pub(crate) fn warning(&self, store: &Store) -> Option<String> {
-        let recent = findings(store).saturating_sub(self.past_findings.load(Ordering::Relaxed));
+        let recent = fault_count(store).saturating_sub(self.cleared_faults.load(Ordering::Relaxed));
         (recent > 0).then(|| {
             format!(
                 "queues or index were damaged and are rebuilt from the log (faults: {recent}; the scrub has {} bytes left in its pass). \
@@ -143,7 +145,7 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
 
 /// The number of faults that startup, readers and the scrub have found in consume queues and index. Corruption of the
 /// commit log is tracked separately.
-fn findings(store: &Store) -> u64 {
+fn fault_count(store: &Store) -> u64 {
     let counters = check_counters(store);
     [
         &counters.corrected_entries,

@@ -22,7 +22,7 @@ impl Metadata {
         &self,
         mut groups: Vec<FullGroup>,
     ) -> Result<(PendingChange, bool), Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         groups.iter().try_for_each(check_group)?;
         let mut writer = self.log.writer()?;
         // The request's attributes are edits (`+key`, `-key`). Apply them to the stored attributes.
@@ -62,7 +62,7 @@ impl Metadata {
         for group in &groups {
             tracing::info!(group = group.group_name, "consumer group set");
         }
-        Ok((durability.until(writer.end()), changes_topic))
+        Ok((durability.for_change_ending_at(writer.end()), changes_topic))
     }
 
     /// Validates the names of the groups that do not exist yet, and checks them against `maxGroups`.
@@ -116,7 +116,7 @@ impl Metadata {
         if self.log.tables().offsets.topics_of(group).is_empty() {
             self.check_group_length(group)?;
         }
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
         let version = self.groups.version().next(self.clock.now_ms());
         self.group_deleted_ms
@@ -135,6 +135,6 @@ impl Metadata {
         if self.config.get().broker.auto_delete_unused_stats {
             self.stats.group_deleted(group);
         }
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 }

@@ -140,13 +140,13 @@ impl Metadata {
         {
             return Ok((update()?, PendingChange::NONE));
         }
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         // Take the writer first, so that a master that cannot change the archive table does not change the settings
         // either.
         let mut writer = self.log.writer()?;
         let updated = update()?;
         writer.write(self.archive_reductions(&self.config.to_arc(), reductions))?;
-        Ok((updated, durability.until(writer.end())))
+        Ok((updated, durability.for_change_ending_at(writer.end())))
     }
 
     fn lowers_archive_retention(&self, reduction: &RetentionReduction) -> bool {

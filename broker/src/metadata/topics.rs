@@ -93,7 +93,7 @@ impl Metadata {
         mut topics: Vec<FullTopic>,
         rights: &Rights,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         self.check_topics(&topics)?;
         // Holding the journal writer keeps other requests from changing the attributes between the read and the write.
         let mut writer = self.log.writer()?;
@@ -151,7 +151,7 @@ impl Metadata {
             );
         }
         self.finish_reductions(&mut writer, &reductions)?;
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     /// Deletes a topic. If it existed, calls `when_deleted` while still holding the journal writer, so before any other
@@ -161,7 +161,7 @@ impl Metadata {
         topic: &str,
         when_deleted: impl FnOnce(),
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
 
         self.check_name(topic)?;
         let mut writer = self.log.writer()?;
@@ -184,7 +184,7 @@ impl Metadata {
         if self.config.get().broker.auto_delete_unused_stats {
             self.stats.topic_deleted(topic);
         }
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 }
 

@@ -58,7 +58,7 @@ impl Monitored for Broker {
 
     fn is_master(&self) -> bool {
         // A master that refuses changes, because the leases from its slaves have expired, may have been replaced.
-        !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
+        !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 
     fn problems(&self) -> ProblemList {

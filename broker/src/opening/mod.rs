@@ -144,7 +144,7 @@ impl Opener<'_> {
         // The log has yielded no tables, yet the table files were exported from a journal. So its snapshot may have
         // been lost with deleted log files, which counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
-            journal.expect_snapshot();
+            journal.record_gap_if_snapshot_deleted();
         }
         Ok(Opened { store, journal })
     }

@@ -322,7 +322,7 @@ impl Planner<'_> {
             None => {
                 // Check for a full disk before creating the topic, whose record would use up the space reserved for
                 // metadata.
-                self.sends.log.refuse_messages()?;
+                self.sends.log.check_accepts_messages()?;
                 self.created_topic = true;
                 self.sends.metadata.topic_for_send(Wanted {
                     topic: header.topic,

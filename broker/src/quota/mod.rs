@@ -157,7 +157,7 @@ impl Quotas {
         account: &str,
         changes: &Attributes,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
         let attributes = Owner::Account
@@ -169,6 +169,6 @@ impl Quotas {
             attributes,
         }])?;
         tracing::info!(account, ?changes, "quotas of an account changed");
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 }

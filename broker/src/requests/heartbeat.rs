@@ -70,7 +70,11 @@ pub(crate) fn heartbeat(
 ) -> Result<PendingResponse, Refusal> {
     let (broker, connection) = (cx.broker, cx.connection());
     record_client_activity(broker, request);
-    let durability = broker.log.begin_change().synced().allow_without_slave();
+    let durability = broker
+        .log
+        .capture_durability()
+        .with_forced_fsync()
+        .allow_without_slave();
     // The versions of the tables show later whether a topic or a group was created.
     let versions = || (broker.topics.version(), broker.groups.version());
     let versions_before = versions();
@@ -186,7 +190,7 @@ pub(crate) fn heartbeat(
     // If a retry topic was created, also wait for its registration: once a consumer has started, tools may ask the name
     // servers for that topic.
     Ok(
-        PendingResponse::after(durability.until(end), success(request))
+        PendingResponse::after(durability.for_change_ending_at(end), success(request))
             .and_registered(versions().0 != versions_before.0),
     )
 }

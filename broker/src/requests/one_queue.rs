@@ -26,7 +26,7 @@ pub(crate) fn move_queue_offset(
     broker: &Arc<Broker>,
     request: &Command,
 ) -> Result<PendingResponse, Refusal> {
-    let durability = broker.log.begin_change();
+    let durability = broker.log.capture_durability();
     let header: MoveQueueOffsetRequest<'_> = request.header()?;
     let group = header.group;
     let topic = header.topic;
@@ -92,7 +92,7 @@ pub(crate) fn move_queue_offset(
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
     Ok(PendingResponse::after(
-        durability.until(log_end),
+        durability.for_change_ending_at(log_end),
         success(request),
     ))
 }

@@ -262,7 +262,7 @@ fn settle(
     record_client_activity(cx.broker, request);
     let id = request.id();
     let broker = cx.broker.clone();
-    let durability = cx.broker.log.begin_change().allow_without_slave();
+    let durability = cx.broker.log.capture_durability().allow_without_slave();
     let (outcomes, admission) = jobs(&broker)?;
     let responder = cx.answers.later(id);
     tokio::spawn(async move {
@@ -275,7 +275,7 @@ fn settle(
             }
             drop(admission);
             let answer = answer(Command::response(id, response::SUCCESS), all)?;
-            PendingResponse::after(durability.until(all.journal_end), answer)
+            PendingResponse::after(durability.for_change_ending_at(all.journal_end), answer)
                 .finish(&broker)
                 .await
         };

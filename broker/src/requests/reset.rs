@@ -127,7 +127,7 @@ fn new_offset(
 
 /// Resets a group in a topic to a time, or in one queue to an offset (code 222).
 pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingResponse, Refusal> {
-    let durability = broker.log.begin_change();
+    let durability = broker.log.capture_durability();
     let header: ResetOffsetRequest<'_> = command.header()?;
     let group = header.group;
     let name = header.topic;
@@ -207,7 +207,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     );
     let answer = success(command).with_body(bytes);
     Ok(match log_end {
-        Some(log_end) => PendingResponse::after(durability.until(log_end), answer),
+        Some(log_end) => PendingResponse::after(durability.for_change_ending_at(log_end), answer),
         None => answer.into(),
     })
 }

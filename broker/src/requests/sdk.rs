@@ -47,7 +47,11 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     if let Some(expression) = header.exp {
         compile_request_filter(expression, header.exp_type, false, &broker.config.get())?;
     }
-    let durability = broker.log.begin_change().synced().allow_without_slave();
+    let durability = broker
+        .log
+        .capture_durability()
+        .with_forced_fsync()
+        .allow_without_slave();
     let new_topic = header
         .topic
         .filter(|topic| header.creates && !broker.topics.contains(topic));
@@ -108,7 +112,8 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     }
     Ok(match new_topic {
         Some(_) => {
-            PendingResponse::after(durability.until(broker.log.end()), answer).and_registered(true)
+            PendingResponse::after(durability.for_change_ending_at(broker.log.end()), answer)
+                .and_registered(true)
         }
         None => answer.into(),
     })

@@ -219,7 +219,7 @@ fn write_mode(
     topic: &str,
     ConsumeMode { share }: ConsumeMode,
 ) -> Result<PendingChange, Refusal> {
-    let durability = broker.log.begin_change().synced();
+    let durability = broker.log.capture_durability().with_forced_fsync();
     broker.catalog.prepare_mode(group, topic)?;
     let mut writer = broker.log.writer()?;
     writer.write([Change::Mode {
@@ -229,7 +229,7 @@ fn write_mode(
     }])?;
     let mode = if share.is_some() { "POP" } else { "PULL" };
     tracing::info!(group, topic, mode, "consume mode set");
-    Ok(durability.until(writer.end()))
+    Ok(durability.for_change_ending_at(writer.end()))
 }
 
 /// Refuses to set a quota for an account that does not exist.

@@ -150,7 +150,7 @@ impl Retention {
     /// Runs one expiry pass over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
         // A master that still hides unconfirmed messages would search incomplete queues.
-        if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
+        if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }
         // Wait until this broker has caught up with the cluster's catalog, which may have longer retention times.

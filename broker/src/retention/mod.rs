@@ -46,7 +46,7 @@ impl Retention {
         before_ms: Option<i64>,
     ) -> Result<(PendingChange, i64), Refusal> {
         self.metadata.check_name(topic)?;
-        self.log.refuse_changes()?;
+        self.log.check_changes_allowed()?;
         if !self.topics.contains(topic) {
             return Err(Refusal::no_topic(topic));
         }
@@ -75,20 +75,20 @@ impl Retention {
             Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,
             None => self.watermark_at_end(topic),
         };
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
         // If the topic was deleted during the search, its queue offsets would hide messages of a new topic with the
         // same name.
         if low_watermark.first_offsets.is_empty()
             || self.store.is_deleted(topic, PhysicalOffset(log_end_before))
         {
-            return Ok((durability.until(writer.end()), 0));
+            return Ok((durability.for_change_ending_at(writer.end()), 0));
         }
         let count = count_below(&self.store, topic, &low_watermark);
         let changes =
             Change::raise_low_watermark(&low_watermark, topic, writer.max_queues_per_change());
         writer.write(changes)?;
-        Ok((durability.until(writer.end()), count))
+        Ok((durability.for_change_ending_at(writer.end()), count))
     }
 
     /// The low watermark above all messages, including those that consumers cannot see yet, or that only a slave still

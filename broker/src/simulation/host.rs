@@ -160,7 +160,7 @@ impl Host {
     pub(super) fn accepts_writes(&self) -> bool {
         self.stall.is_none()
             && self.process.as_ref().is_some_and(|Process { broker, .. }| {
-                !broker.config.get().is_slave() && broker.log.refuse_changes().is_ok()
+                !broker.config.get().is_slave() && broker.log.check_changes_allowed().is_ok()
             })
     }
 

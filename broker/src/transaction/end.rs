@@ -82,13 +82,13 @@ impl Transactions {
         header: &EndTransactionRequest<'_>,
         is_sdk: bool,
     ) -> Result<EndOutcome, Refusal> {
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
         let config = self.config.to_arc();
         let Some(end) = plan(self, &config, header, is_sdk)? else {
             return Ok(EndOutcome::Undecided);
         };
         Ok(match end.store(self, &config)? {
-            Stored::Now => EndOutcome::Stored(durability.until(self.log.end())),
+            Stored::Now => EndOutcome::Stored(durability.for_change_ending_at(self.log.end())),
             Stored::Before => EndOutcome::Repeated(RepeatedEnd {
                 half: end.half,
                 commit: end.commit,

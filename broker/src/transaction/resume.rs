@@ -17,7 +17,7 @@ use super::{Transactions, half};
 impl Transactions {
     /// Resumes the checks of the message with this offset id: the message id that contains its log offset.
     pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
 
         let failed = |why: String| {
             Refusal::error(format!(
@@ -57,6 +57,6 @@ impl Transactions {
                 refusal.remark
             ))
         })?;
-        Ok(durability.until(stored.end().get()))
+        Ok(durability.for_change_ending_at(stored.end().get()))
     }
 }

@@ -123,7 +123,7 @@ impl Transactions {
     /// `None`: this broker is no master, or has had no transaction.
     fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
         let reader = self.store.reader();
-        let durability = self.log.begin_change().allow_without_slave();
+        let durability = self.log.capture_durability().allow_without_slave();
         // Only a master can get the journal's writer.
         drop(self.log.journal.writer().ok()?);
         let offsets_of = |topic: &str| {

@@ -44,7 +44,7 @@ impl Waiting {
         &self,
         header: &RecallMessageRequest<'_>,
     ) -> Result<(PendingChange, String), Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         if !self.config.get().timers.recall_enable {
             let remark = "recall failed, operation is forbidden (recallMessageEnable=false)";
             return Err(Refusal::new(response::NO_PERMISSION, remark));
@@ -131,7 +131,7 @@ impl Waiting {
                 .iter()
                 .for_each(|offset| schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, finished));
         }
-        Ok((durability.until(end), handle.id))
+        Ok((durability.for_change_ending_at(end), handle.id))
     }
 
     /// Whether a timer has ended without reaching its topic. May wait for the disk and for the index.

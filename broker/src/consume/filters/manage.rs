@@ -162,7 +162,7 @@ impl Filters {
         module: &Bytes,
         plan: impl FnOnce(&FilterVersion) -> Result<DeploymentPlan, Refusal>,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
         if let DeploymentPlan::New { evicted } = plan(&version)? {
             self.check_disk()?;
@@ -181,7 +181,7 @@ impl Filters {
                 "filter deployed"
             );
         }
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     pub(crate) fn check_unused(&self, name: &str, version: i32) -> Result<(), Refusal> {
@@ -200,12 +200,12 @@ impl Filters {
     }
 
     pub(crate) fn delete(&self, name: &str, version: i32) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
         self.check_unused(name, version)?;
         let exists = self.deployed.version(name, version).is_some();
         writer.write(exists.then(|| Change::FilterDeleted(name.to_owned(), version)))?;
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     /// Validates an attachment, and returns the filter version that it names with its module. Both are empty for an
@@ -296,7 +296,7 @@ impl Filters {
         &self,
         mut attachment: FilterAttachment,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
         // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let (version, module) = self.validate_attachment(&attachment)?;
@@ -316,11 +316,11 @@ impl Filters {
         // group.
         self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     pub(crate) fn detach(&self, group: &str, topic: &str) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change().synced();
+        let durability = self.log.capture_durability().with_forced_fsync();
 
         let mut writer = self.log.writer()?;
         if self.deployed.attached(group, topic).is_some() {
@@ -331,6 +331,6 @@ impl Filters {
             tracing::info!(group, topic, "filter detached");
         }
         self.missing.forget(group, topic);
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 }

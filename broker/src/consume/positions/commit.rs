@@ -48,10 +48,10 @@ impl Positions {
             }
             return Ok(PendingChange::NONE);
         }
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
         let mut writer = self.log.writer()?;
         self.write_offset(&mut writer, (group, topic, queue_id), offset)?;
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     /// Copies the offsets of one group to another group.
@@ -59,7 +59,7 @@ impl Positions {
         &self,
         header: &CloneGroupOffsetRequest<'_>,
     ) -> Result<PendingChange, Refusal> {
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
 
         let mut writer = self.log.writer()?;
         let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
@@ -104,7 +104,7 @@ impl Positions {
             }
         }
         writer.write(changes)?;
-        Ok(durability.until(writer.end()))
+        Ok(durability.for_change_ending_at(writer.end()))
     }
 
     /// Makes a buffered commit. The group, topic and queue need not exist: tools set offsets before a group's first

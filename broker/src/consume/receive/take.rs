@@ -128,7 +128,7 @@ impl GroupWorker {
         let config = receives.config.to_arc();
         request.rights.require(self.needed_rights())?;
         // Fail if the delivery could not be recorded durably.
-        receives.log.refuse_changes()?;
+        receives.log.check_changes_allowed()?;
         let peer = request.connection.peer();
         receives
             .metadata

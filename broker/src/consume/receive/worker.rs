@@ -339,7 +339,7 @@ impl GroupWorker {
                 continue;
             };
             // Capture the flush and replication requirements before `take` journals the delivery.
-            let durability = self.service.log.begin_change().allow_without_slave();
+            let durability = self.service.log.capture_durability().allow_without_slave();
             let round = Round {
                 deadline,
                 // If an earlier search of this round came up empty, it has already initialized the group's state for
@@ -367,7 +367,7 @@ impl GroupWorker {
                     }
                     // An unordered delivery need not be durable: a failover that loses its record only redelivers the
                     // messages early.
-                    if !batch.is_in_order || durability.is_met(&self.service.log) {
+                    if !batch.is_in_order || durability.needs_no_wait(&self.service.log) {
                         waiter.answer(Ok(&batch));
                         continue;
                     }
@@ -403,7 +403,7 @@ impl GroupWorker {
             };
             // Check that this broker is still master: while its disk hung, a successor may have delivered later
             // messages.
-            let outcome = outcome.and_then(|()| service.log.refuse_changes());
+            let outcome = outcome.and_then(|()| service.log.check_changes_allowed());
             let answer = Answer::new(&waiter.request, &batch);
             let job = match outcome {
                 Ok(()) => Job::Confirmed(answer),

@@ -297,7 +297,7 @@ impl Retries {
         header: &HandleDeadLettersRequest<'_>,
         rights: &Rights,
     ) -> Result<(PendingChange, i64), Refusal> {
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
         let requested = ranges_of(header.offsets)
             .ok_or_else(|| Refusal::error("offsets must be ascending ranges, such as 0..5,7..8"))?;
         // Fail early if this broker cannot write to the journal.
@@ -347,6 +347,9 @@ impl Retries {
                 sent.push(offset..offset + 1);
             }
         }
-        Ok((durability.until(letters.mark_handled(unhandled)?), count))
+        Ok((
+            durability.for_change_ending_at(letters.mark_handled(unhandled)?),
+            count,
+        ))
     }
 }

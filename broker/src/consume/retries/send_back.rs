@@ -84,9 +84,9 @@ impl Retries {
             // The group cannot get past the message until this copy is stored. So if the master accepts sends without a
             // slave, it stores the copy without one too.
             Attempts::Exhausted(_) | Attempts::FilterFailed => {
-                self.log.begin_change().allow_without_slave()
+                self.log.capture_durability().allow_without_slave()
             }
-            Attempts::Unchanged | Attempts::OneMore => self.log.begin_change(),
+            Attempts::Unchanged | Attempts::OneMore => self.log.capture_durability(),
         };
         let group = request.group;
         let settings = self
@@ -185,7 +185,7 @@ impl Retries {
         };
         let properties = copy.fit_properties_or_reroute(self);
         // Store the copy. The result is durable once the log meets the requirements up to the copy's end offset.
-        Ok(durability.until(self.store_copy(&copy, &properties)?))
+        Ok(durability.for_change_ending_at(self.store_copy(&copy, &properties)?))
     }
 
     /// Appends the copy, and returns its end offset in the commit log.
@@ -201,7 +201,7 @@ impl Retries {
             // as `Author::Timer`, which is exempt from that limit. That author also bypasses the disk limit, so it is
             // used only after checking that the store currently accepts producers' messages.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
-            let author = if is_oversized && self.log.refuse_messages().is_ok() {
+            let author = if is_oversized && self.log.check_accepts_messages().is_ok() {
                 Author::Timer
             } else {
                 Author::Producer

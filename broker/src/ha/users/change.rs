@@ -93,7 +93,7 @@ impl Replication {
         edit: impl FnOnce(&mut Users) -> Result<(), Refusal>,
     ) -> Result<PendingChange, Refusal> {
         // Capture the flush and replication requirements that the answer will wait for.
-        let durability = self.log.begin_change();
+        let durability = self.log.capture_durability();
         let stepped_down = self.slaves.step_down_token();
         self.change_local_users(request, |users| {
             // Refuse only on a slave, or while the master role is being handed over. Unlike a send, the change is
@@ -113,7 +113,7 @@ impl Replication {
             }
             // The marker sets the topic table's version to its current value, and so changes nothing.
             writer.write([Change::TopicsVersion(self.topics.version())])?;
-            Ok(durability.until(writer.end()))
+            Ok(durability.for_change_ending_at(writer.end()))
         });
         marker_written.map_err(|cause| {
             let remark = format!(

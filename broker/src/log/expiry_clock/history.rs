@@ -7,23 +7,26 @@ use crate::state::{Correction, Corrections};
 pub(super) struct ClockHistory {
     /// A recent reading of the wall clock, from which the next start computes the downtime.
     pub(super) last_seen_ms: i64,
+    /// Set from a clock step until the broker trusts its wall clock again.
     pub(super) step: Option<ClockStep>,
-    /// The parts of the log whose store timestamps are too early.
+    /// The ranges of the commit log that were written while the clock was behind, and by how much their timestamps are
+    /// too early.
     pub(super) corrections: Corrections,
-    /// The random id under which this broker's corrections are replicated in the metadata journal.
+    /// A random id that identifies this broker's corrections when they are replicated between master and slaves.
     pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
     /// The `fileReservedTime` with which the broker last ran.
     pub(super) retention_hours: Option<i64>,
-    /// Set while consumers hold queue locks: no lock was renewed after this time.
+    /// An upper bound on when an ordered consumer last renewed a queue lock. `None` if no queue is locked.
     pub(super) locks_renewed_ms: Option<i64>,
 }
 
-/// One boot of the machine. Within a boot, the monotonic clock also measures the broker's downtime.
+/// One boot of the machine. If the broker restarts within the same boot, it can measure its downtime with the monotonic
+/// clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Boot {
     pub(super) id: i64,
-    /// The trusted time at which the monotonic clock was 0.
+    /// The wall-clock time at which the monotonic clock was 0, as computed while the wall clock was trusted.
     pub(super) wall_ms: i64,
 }
 
@@ -64,8 +67,8 @@ impl ClockHistory {
                 .map(|boot| format!("boot {} {}\n", boot.id, boot.wall_ms)),
         );
         text.extend(self.retention_hours.map(|hours| format!("hours {hours}\n")));
-        // The `seen` line is required, so that a truncated file is noticed. Version 0.1.4 refuses unknown lines before
-        // it, and reads none after it.
+        // `parse` requires the `seen` line, and so detects a truncated file. New kinds of lines must come after it:
+        // release 0.1.4 rejects unknown lines before `seen`, and ignores everything after it.
         text += &format!("seen {}\n", self.last_seen_ms);
         text.extend(
             self.locks_renewed_ms

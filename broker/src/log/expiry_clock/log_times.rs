@@ -1,13 +1,17 @@
-//! Decides which part of the commit log is kept beyond this broker's `fileReservedTime`, because it was written under a
-//! longer retention. Masters record their retention periods in the metadata journal, so that a failover or a restore
-//! does not shorten them. This file does no I/O.
+//! Decides which part of the commit log is kept for longer than this broker's retention setting, `fileReservedTime`,
+//! because it was written under a longer one. This file does no I/O.
+//!
+//! Masters record a list of `RetentionPeriod`s in the replicated metadata, so that a failover or a restore does not
+//! shorten the retention. A period keeps the log below the offset `below` for `hours`. The last period is *open*
+//! (`below` is `OPEN`), and also covers future messages; the others are *closed*. `is_requested` marks a period set by
+//! an admin request instead of a configuration file.
 
 use std::ops::Range;
 
 use crate::state::RetentionPeriod;
 
-/// The retention that applies when the journal records none. It is part of the format, even if the default of
-/// `fileReservedTime` changes.
+/// The retention that applies when no period is recorded. It is part of the storage format, and must stay the same even
+/// if the default of `fileReservedTime` changes.
 pub(super) const IMPLIED_RETENTION: RetentionPeriod = RetentionPeriod {
     below: RetentionPeriod::OPEN,
     hours: 72,
@@ -27,13 +31,14 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// The recorded periods at the moment when an admin request set `fileReservedTime`. The request replaces them.
+    /// Set after an admin request has changed `fileReservedTime`, to the periods recorded at that moment. While the
+    /// recorded periods still equal these, the request is not recorded yet, and overrides them.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
 impl RetentionOrigin {
-    /// The periods that apply to a master, given the `recorded` periods, its `fileReservedTime` (`hours`) and the range
-    /// of its log. A period covers the log below the offset `below`; the last period is open-ended (`OPEN`).
+    /// The periods that apply to a master, given the `recorded` periods, its `fileReservedTime` (`hours`) and the
+    /// offset range of its log.
     pub(super) fn periods_for_master(
         &self,
         recorded: &[RetentionPeriod],
@@ -44,8 +49,8 @@ impl RetentionOrigin {
             hours,
             ..IMPLIED_RETENTION
         };
-        // An admin request (`is_requested`) sets the retention for the whole log.
-        if self.overrides(recorded) {
+        // An admin request sets the retention for the whole log.
+        if self.request_overrides(recorded) {
             return vec![RetentionPeriod {
                 is_requested: true,
                 ..configured
@@ -61,8 +66,9 @@ impl RetentionOrigin {
             Predecessor::Unknown => recorded.is_empty(),
             Predecessor::OtherBroker => false,
         };
-        // The setting has changed. Close the old period at the end of the log, so that existing messages keep it,
-        // unless it merely came from this broker's own previous configuration.
+        // The setting differs from the open period, which came from an admin request or another broker. Close that
+        // period at the end of the log, so that existing messages keep it. In the other case the operator has edited
+        // this broker's own configuration, and the new value applies to existing messages too.
         if last.is_requested || !was_set_by_this_broker {
             periods.push(RetentionPeriod {
                 below: log.end,
@@ -75,18 +81,18 @@ impl RetentionOrigin {
         periods
     }
 
-    /// The periods that apply to a slave with a configured role. Its own setting may be shorter than its master's, for
-    /// a smaller disk. But closed periods apply, and so does a period set by request, since the request may just have
-    /// missed the slave.
+    /// The periods that apply to a slave whose role is configured, not elected. It normally ignores the master's open
+    /// period, since it may deliberately keep less on a smaller disk. Closed periods apply. So does a period set by an
+    /// admin request, which may have been meant for this slave too and not have reached it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
             (period.is_requested || period.below != RetentionPeriod::OPEN)
-                && !self.overrides(recorded)
+                && !self.request_overrides(recorded)
         };
         recorded.iter().copied().filter(applies).collect()
     }
 
-    fn overrides(&self, recorded: &[RetentionPeriod]) -> bool {
+    fn request_overrides(&self, recorded: &[RetentionPeriod]) -> bool {
         self.overridden.as_deref() == Some(recorded)
     }
 }

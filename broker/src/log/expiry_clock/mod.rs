@@ -1,6 +1,9 @@
-//! The clock by which retention expires log files, messages and archive segments. Expiry is suspended while the wall
-//! clock seems wrong, and a *correction* marks a part of the log as younger than its timestamps say
-//! (`docs/reference/retention.md`).
+//! The clock by which retention expires log files, messages and archived data (`docs/reference/retention.md`). Expiry
+//! is suspended while the wall clock seems wrong. A *correction* marks a part of the log as younger than its timestamps
+//! say. Corrections and retention periods are replicated through the *journal*, the metadata records in the commit log.
+//!
+//! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
+//! until when ordered consumers renewed their queue locks, so that the locks can expire on time after a restart.
 //!
 //! | module | what |
 //! |---|---|
@@ -38,7 +41,7 @@ use history::ClockHistory;
 use log_times::{IMPLIED_RETENTION, Predecessor, RetentionOrigin};
 use watch::{ClockMonitor, HOUR_MS, Sample, Suspension};
 
-const FILE: &str = "clock.txt";
+const HISTORY_FILE: &str = "clock.txt";
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Granularity of the saved lock renewal time: while there are queue locks, the file is rewritten at this interval.
 const LOCKS_STEP_MS: i64 = 5_000;
@@ -52,12 +55,12 @@ pub(crate) struct ExpiryClock {
     expiry_state: Arc<ExpiryTable>,
     retention_origin: Mutex<RetentionOrigin>,
     locks: Arc<QueueLocks>,
-    /// The time after which the previous run renewed no queue lock.
+    /// An upper bound on when a queue lock was last renewed in the broker's previous run.
     locks_renewed_ms: Option<i64>,
 }
 
 impl ExpiryClock {
-    /// Reads the history, and becomes the clock of the store's cleaner.
+    /// Reads the history, and registers this clock with the store's cleaner, which deletes expired log files.
     pub(super) fn open(
         config: Arc<Config<BrokerConfig>>,
         clock: Clock,
@@ -65,7 +68,7 @@ impl ExpiryClock {
         journal: &Journal<StoreLog>,
     ) -> Arc<Self> {
         let settings = config.to_arc();
-        let file = SavedFile::new(&settings.store.store_path_root_dir, FILE);
+        let file = SavedFile::new(&settings.store.store_path_root_dir, HISTORY_FILE);
         let history = file.read(ClockHistory::parse).unwrap_or_else(|error| {
             tracing::error!(%error, "earlier steps of the wall clock are forgotten");
             None
@@ -73,8 +76,8 @@ impl ExpiryClock {
         let has_name_servers = is_system_clock(&clock) && !name_servers_of(&settings).is_empty();
         let expiry_state = journal.tables().expiry.clone();
         let hours = settings.store.file_reserved_time;
-        // If the journal has no snapshot yet, put a non-default retention into the table now, because the first
-        // snapshot may come before the first tick.
+        // The journal is not in use yet; it will start with a snapshot of the metadata tables. That may be written
+        // before the first tick records the retention, so put a non-default retention into the table now.
         if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
             && expiry_state.retention_periods().is_empty()
@@ -131,8 +134,8 @@ impl ExpiryClock {
         opened
     }
 
-    /// Returns the time for computing message ages, or why expiry is suspended. The returned clock reading is the one
-    /// that was checked, so no clock jump can come between the check and its use.
+    /// Checks the wall clock, and returns a calculator for message ages, or why expiry is suspended. The calculator
+    /// keeps the reading that was checked, so a later clock jump cannot affect it.
     pub(crate) fn ages(&self) -> Result<AgeCalculator, Suspension> {
         let recorded = self.expiry_state.corrections();
         let mut monitor = self.monitor.lock();
@@ -162,8 +165,8 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // `overridden` holds the recorded periods that an admin request has replaced. Drop it once the journal has
-        // changed: the same periods may be requested again later.
+        // `overridden` is a copy of the recorded periods that an admin request replaces. Once the recorded periods have
+        // changed, clear it. Otherwise it would apply again if the same periods were recorded later.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
@@ -184,20 +187,22 @@ impl ExpiryClock {
         (hours > self.config.get().store.file_reserved_time).then_some(hours)
     }
 
-    /// For a new master: the latest time at which a holder may have renewed its queue lock. The journal has no renewals.
+    /// For a new master: the latest time at which a consumer may have renewed its queue lock. Renewals are not
+    /// replicated, so this is an upper bound.
     pub(crate) fn last_lock_renewal_ms(&self) -> i64 {
         let now_ms = self.clock.now_ms();
-        // The saved time is valid only for a store that was never replicated, and so has no epochs. Otherwise another
-        // broker may have been master until now.
-        let is_alone = self.store.log_store().epochs().is_none() && !self.config.get().is_slave();
+        // The saved time is valid only if no other broker can have been master since. A store without epochs (master
+        // terms) was never replicated.
+        let is_unreplicated =
+            self.store.log_store().epochs().is_none() && !self.config.get().is_slave();
         match self.locks_renewed_ms {
-            Some(renewed_ms) if is_alone => renewed_ms.min(now_ms),
+            Some(renewed_ms) if is_unreplicated => renewed_ms.min(now_ms),
             _ => now_ms,
         }
     }
 
-    /// An upper bound for lock renewal times, or `None` without locks. It lies after the next tick, so that it also
-    /// holds after a crash.
+    /// The bound on lock renewal times to save, or `None` without locks. It lies after the next tick, so it also covers
+    /// renewals between this save and a crash.
     fn limit_of_lock_renewals_ms(&self) -> Option<i64> {
         let next_tick_ms = self.clock.now_ms() + TICK_INTERVAL.as_millis() as i64;
         (self.locks.count() > 0).then(|| (next_tick_ms / LOCKS_STEP_MS + 1) * LOCKS_STEP_MS)
@@ -261,17 +266,18 @@ impl ExpiryClock {
 
 impl FileAges for ExpiryClock {
     fn age_ms(&self, offsets: Range<i64>, modified_ms: i64) -> Option<i64> {
-        let kept_ms = self
+        let extended_retention_ms = self
             .extended_retention_hours(offsets.start)
             .unwrap_or(0)
             .saturating_mul(HOUR_MS);
         let age_ms = self.ages().ok()?.age_ms(offsets, modified_ms);
         // The cleaner knows only `fileReservedTime`. Returning no age makes it keep a file with a longer retention.
-        (!(0..kept_ms).contains(&age_ms)).then_some(age_ms)
+        (!(0..extended_retention_ms).contains(&age_ms)).then_some(age_ms)
     }
 }
 
-/// Lets the retention period of the whole log start again. Otherwise a restored broker would expire what it has just got back.
+/// A correction that makes the whole log count as stored now. Otherwise a broker restored from an old backup would
+/// expire its messages at once.
 fn as_if_stored_now(clock: &Clock, store: &Store) -> Correction {
     let now_ms = clock.now_ms();
     Correction {

@@ -1,8 +1,12 @@
 //! Decides whether the wall clock can be trusted for expiring messages, by comparing it with the monotonic clock, the
 //! name servers and the timestamps in the log. This file does no I/O.
 //!
-//! A *step* is a jump of the wall clock, and suspends expiry. A *correction* marks a part of the log as younger than
-//! its timestamps say; corrections are replicated through the metadata journal.
+//! A *step* is a jump of the wall clock. It suspends expiry until it is undone, or until the clock has kept its new
+//! time for a *probation* period.
+//!
+//! A *correction* says that the timestamps in a range of the log may be up to `behind_ms` too early, and that all those
+//! messages were stored by `latest_ms`. It keeps them from expiring prematurely. Corrections are replicated through
+//! the *journal*, the metadata records in the commit log.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +28,7 @@ const PROBATION_MS: i64 = HOUR_MS;
 const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
 /// A longer downtime counts as a step, since the name servers may share the wrong clock.
 const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
-/// A name server no longer counts when only others have answered for this long.
+/// A name server's time is discarded once it is this much older than the newest answer of any name server.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
 
 /// The clocks and the log at one moment.
@@ -73,11 +77,12 @@ impl fmt::Display for Suspension {
 }
 
 pub(super) struct ClockMonitor {
+    /// The state that is saved across restarts.
     pub(super) history: ClockHistory,
-    last: Sample,
+    last_sample: Sample,
     /// When the last step can be accepted, by the monotonic clock.
     probation_end_ms: i64,
-    /// The wall clock of each name server, with this member's monotonic clock at its answer.
+    /// The wall clock of each name server, with this broker's monotonic clock at its answer.
     name_servers: BTreeMap<String, ClockReading>,
     awaits_name_server: bool,
     highest_stored_ms: i64,
@@ -85,8 +90,8 @@ pub(super) struct ClockMonitor {
     is_backdated: bool,
     boot_id: Option<i64>,
     /// The correction for a downtime that neither the monotonic clock nor a name server has confirmed.
-    unconfirmed: Option<Correction>,
-    /// The end of the journal's last record with this member's corrections.
+    downtime_correction: Option<Correction>,
+    /// The log offset at which this broker's last journal record with corrections ends.
     pub(super) recorded_end: i64,
 }
 
@@ -101,22 +106,22 @@ impl ClockMonitor {
             .as_ref()
             .map(|history| now.clock.wall_ms.saturating_sub(history.last_seen_ms));
         // Without a saved history, estimate the downtime from the last record's timestamp.
-        let unwatched_ms = downtime_ms.unwrap_or(now.clock.wall_ms - now.stored_ms);
+        let estimated_downtime_ms = downtime_ms.unwrap_or(now.clock.wall_ms - now.stored_ms);
         let mut monitor = Self {
             history: history.unwrap_or_else(|| ClockHistory {
                 last_seen_ms: now.clock.wall_ms,
                 ..ClockHistory::default()
             }),
-            last: now,
+            last_sample: now,
             probation_end_ms: 0,
             name_servers: BTreeMap::new(),
             awaits_name_server: has_name_servers
                 && now.log_end > 0
-                && unwatched_ms > SHORT_DOWNTIME_MS,
+                && estimated_downtime_ms > SHORT_DOWNTIME_MS,
             highest_stored_ms: now.stored_ms,
             is_backdated: false,
             boot_id,
-            unconfirmed: None,
+            downtime_correction: None,
             recorded_end: 0,
         };
         if let Some(downtime_ms) = downtime_ms {
@@ -141,8 +146,9 @@ impl ClockMonitor {
                 self.record_step(step_ms, now.clock);
             }
         } else if downtime_ms > SHORT_DOWNTIME_MS {
-            // Remove the correction that an earlier start, which never came to trust its clock, recorded for this
-            // downtime.
+            // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
+            // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that one
+            // first.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -154,7 +160,7 @@ impl ClockMonitor {
                 latest_ms: now.clock.wall_ms,
             };
             corrections.add(correction.clone());
-            self.unconfirmed = Some(correction);
+            self.downtime_correction = Some(correction);
         }
     }
 
@@ -162,7 +168,7 @@ impl ClockMonitor {
     /// its correction is removed.
     pub(super) fn confirm_downtime(&mut self, now: ClockReading) {
         if self.skew_ms(now).is_none()
-            && let Some(downtime) = self.unconfirmed.take()
+            && let Some(downtime) = self.downtime_correction.take()
         {
             let corrections = &mut self.history.corrections.0;
             corrections.retain(|other| {
@@ -171,6 +177,7 @@ impl ClockMonitor {
         }
     }
 
+    /// The saved boot record, if the machine has not rebooted since.
     fn same_boot(&self) -> Option<Boot> {
         self.history
             .boot
@@ -179,7 +186,9 @@ impl ClockMonitor {
 
     /// Saves the wall time at which the monotonic clock was 0, with which a restart within this boot can detect a step.
     fn record_boot(&mut self, now: ClockReading) {
-        let wall_ms = self.latest_ms(now).saturating_sub(now.monotonic_ms);
+        let wall_ms = self
+            .latest_known_time_ms(now)
+            .saturating_sub(now.monotonic_ms);
         // Ignore a small drift, because each change rewrites the history file.
         if self
             .same_boot()
@@ -190,7 +199,7 @@ impl ClockMonitor {
     }
 
     /// The later of the local wall clock and the time of the name servers.
-    fn latest_ms(&self, now: ClockReading) -> i64 {
+    fn latest_known_time_ms(&self, now: ClockReading) -> i64 {
         now.wall_ms
             .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
     }
@@ -211,7 +220,7 @@ impl ClockMonitor {
         // Avoid a loop: while the clock is behind, the journal record itself extends the last correction, which would
         // call for another record.
         let is_caused_by_own_record = self.is_backdated
-            && self.last.log_end == self.recorded_end
+            && self.last_sample.log_end == self.recorded_end
             && recorded.0.len() == corrections.0.len();
         (recorded != *corrections && !is_caused_by_own_record).then(|| ExpiryEdit::Corrections {
             member: *member_id.get_or_insert_with(|| fastrand::i64(0..)),
@@ -222,17 +231,17 @@ impl ClockMonitor {
     /// Processes a new sample: detects and resolves steps, and updates the history. Returns the calculator for message
     /// ages, or why expiry is suspended.
     pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
-        let step_ms = ahead_ms(now.clock, self.last.clock);
+        let step_ms = ahead_ms(now.clock, self.last_sample.clock);
         if step_ms.abs() > TOLERANCE_MS {
             self.record_step(step_ms, now.clock);
         }
         self.check_store_timestamps(now);
         self.resolve_step(now);
-        self.last = now;
+        self.last_sample = now;
         let suspension = self.suspension();
-        // Choose how often `last_seen_ms` is refreshed. During a step it is refreshed often, since a restart adds the
-        // time since then to the step. During other suspensions it is frozen, so that a restart does not trust a
-        // doubtful time.
+        // Choose how often to refresh `last_seen_ms`, from which the next start computes its downtime. During a step,
+        // refresh often, because that downtime would be added to the step. During other suspensions, never refresh, so
+        // that a restart does not trust a doubtful time.
         let save_period_ms = match (self.history.step, suspension) {
             (Some(_), _) => Some(MINUTE_MS),
             (None, Some(_)) => None,
@@ -276,7 +285,7 @@ impl ClockMonitor {
     }
 
     fn suspension(&self) -> Option<Suspension> {
-        match (self.history.step, self.skew_ms(self.last.clock)) {
+        match (self.history.step, self.skew_ms(self.last_sample.clock)) {
             (Some(step), _) => Some(Suspension::Stepped {
                 by_ms: step.total_ms,
             }),
@@ -306,24 +315,26 @@ impl ClockMonitor {
     /// the name servers needs no probation.
     fn record_step(&mut self, by_ms: i64, clock: ClockReading) {
         let step = self.history.step.get_or_insert(ClockStep {
-            log_offset: self.last.log_end,
+            log_offset: self.last_sample.log_end,
             total_ms: 0,
             lowest_ms: 0,
         });
         step.total_ms = step.total_ms.saturating_add(by_ms);
         step.lowest_ms = step.lowest_ms.min(step.total_ms);
         self.history.last_seen_ms = clock.wall_ms;
-        let is_repair = self.skew_ms(self.last.clock).is_some() && self.skew_ms(clock).is_none();
+        let is_repair =
+            self.skew_ms(self.last_sample.clock).is_some() && self.skew_ms(clock).is_none();
         self.probation_end_ms = clock.monotonic_ms + if is_repair { 0 } else { PROBATION_MS };
     }
 
     /// Trusts the clock again once the step is undone or its probation has passed. The clock can still be wrong, so
     /// corrections keep the step from adding to the age of any message.
     fn resolve_step(&mut self, now: Sample) {
-        let has_stayed =
+        let has_passed_probation =
             now.clock.monotonic_ms >= self.probation_end_ms && self.skew_ms(now.clock).is_none();
-        let is_over =
-            |step: &mut ClockStep| has_stayed || step.total_ms.saturating_abs() <= TOLERANCE_MS;
+        let is_over = |step: &mut ClockStep| {
+            has_passed_probation || step.total_ms.saturating_abs() <= TOLERANCE_MS
+        };
         let Some(step) = self.history.step.take_if(is_over) else {
             return;
         };
@@ -333,8 +344,8 @@ impl ClockMonitor {
         for earlier in &mut corrections.0 {
             earlier.latest_ms = earlier.latest_ms.min(latest_ms);
         }
-        // Records from before the first jump seem too old by the sum of all jumps. Later records do so at most by the
-        // clock's rise from its lowest point.
+        // Records from before the first jump now seem too old by the sum of all jumps. Records written since then seem
+        // too old by at most the clock's rise from its lowest point.
         for (offsets, behind_ms) in [
             (0..step.log_offset, step.total_ms),
             (
@@ -352,13 +363,13 @@ impl ClockMonitor {
         }
     }
 
-    /// Adds a correction when store timestamps go backwards. That reveals a master whose clock is behind, also on its
-    /// slaves.
+    /// Adds a correction when store timestamps go backwards, which means that the master's clock is behind. This works
+    /// on slaves too, since they see the master's timestamps.
     fn check_store_timestamps(&mut self, now: Sample) {
-        let latest_ms = self.latest_ms(now.clock);
+        let latest_ms = self.latest_known_time_ms(now.clock);
         // Cap at the current time, or one record from the future would make all later records seem backdated.
         self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms).min(latest_ms);
-        if now.log_end <= self.last.log_end {
+        if now.log_end <= self.last_sample.log_end {
             return;
         }
         let behind_ms = latest_ms.saturating_sub(now.stored_ms);
@@ -372,7 +383,7 @@ impl ClockMonitor {
                 open.latest_ms = open.latest_ms.max(latest_ms);
             }
             _ if is_backdated => corrections.add(Correction {
-                offsets: self.last.log_end..now.log_end,
+                offsets: self.last_sample.log_end..now.log_end,
                 behind_ms,
                 latest_ms,
             }),

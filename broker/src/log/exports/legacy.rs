@@ -1,8 +1,10 @@
-//! Reads the files `NAME.journal-1`, `NAME.journal-2`, … that mini-MQ 0.1.1 and earlier leave beside `topics.json` and
-//! `subscriptionGroup.json` after a crash.
+//! Reads the change logs of mini-MQ 0.1.1 and earlier, for upgrades. Those releases saved the topic and group tables as
+//! `topics.json` and `subscriptionGroup.json` (the *table files*), and appended later changes to `NAME.journal-1`,
+//! `NAME.journal-2`, … beside them. After a crash these journal files remain, and have to be replayed.
 //!
-//! A line is one change: checksum, the table's version before the change, `+` or `-`, and the items that were set or
-//! removed with the version after it, in the JSON of the file.
+//! Each line is one change: `CHECKSUM COUNTER TIMESTAMP SIGN JSON`. The checksum has 8 hex digits. Counter and
+//! timestamp are the table's version before the change. The sign is `+` (set) or `-` (remove). The JSON has the table
+//! file's format, with the changed items and the version after the change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,17 +48,17 @@ impl<'l> Line<'l> {
     }
 }
 
-/// Applies the changes in the journal files of `table_file`. `version` is the version of that file, if it exists;
-/// earlier changes are skipped. Returns the version after the last change.
+/// Applies the changes in the journal files of `table_file` to `items`. `version` is the table file's version, if it
+/// exists; changes that it already contains are skipped. Returns the version after the last change.
 pub(crate) fn replay<V: Item>(
     table_file: &Path,
     mut version: Option<DataVersion>,
     items: &mut Entries<V>,
 ) -> Result<Option<DataVersion>, AtomicFileError> {
-    let mut is_past_file = version.is_none();
-    for path in paths(table_file)? {
+    let mut has_reached_new_changes = version.is_none();
+    for path in journal_paths(table_file)? {
         let content = fs::read(&path).map_err(|error| io_error("read", &path, error))?;
-        // A last line that a crash left incomplete was never acknowledged.
+        // Ignore a last line that a crash left incomplete. Its change was never acknowledged.
         let complete_len = content.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
         let lines = content[..complete_len].split(|byte| *byte == b'\n');
         for (index, line) in lines.enumerate().filter(|(_, line)| !line.is_empty()) {
@@ -65,8 +67,8 @@ pub(crate) fn replay<V: Item>(
                 tracing::error!(path = %path.display(), line = index + 1, "the line is damaged: its change is lost");
                 continue;
             };
-            is_past_file |= Some(line.before) == version;
-            if !is_past_file {
+            has_reached_new_changes |= Some(line.before) == version;
+            if !has_reached_new_changes {
                 continue;
             }
             version = Some(after);
@@ -80,14 +82,16 @@ pub(crate) fn replay<V: Item>(
     Ok(version)
 }
 
+/// Whether `table_file` has any journal file.
 pub(crate) fn exists(table_file: &Path) -> Result<bool, AtomicFileError> {
-    Ok(!paths(table_file)?.is_empty())
+    Ok(!journal_paths(table_file)?.is_empty())
 }
 
+/// Removes the journal files of `table_file`.
 pub(crate) fn remove(table_file: &Path) -> Result<(), AtomicFileError> {
     let remove =
         |path: PathBuf| fs::remove_file(&path).map_err(|error| io_error("remove", &path, error));
-    paths(table_file)?.into_iter().try_for_each(remove)
+    journal_paths(table_file)?.into_iter().try_for_each(remove)
 }
 
 pub(crate) fn io_error(step: &'static str, path: &Path, source: io::Error) -> AtomicFileError {
@@ -96,7 +100,7 @@ pub(crate) fn io_error(step: &'static str, path: &Path, source: io::Error) -> At
 }
 
 /// The existing journal files of `table_file`, in order.
-fn paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
+fn journal_paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
     let folder = table_file.parent().unwrap_or(Path::new("."));
     let name = table_file.file_name().unwrap_or_default().to_string_lossy();
     let prefix = format!("{name}.journal-");

@@ -1,9 +1,10 @@
-//! Distinguishes the JSON files in `config/` that this broker exported from *foreign* files, which an operator,
-//! RocketMQ or an earlier release wrote. At startup, a foreign file may replace its metadata table; an export is
-//! ignored, because the journal in the commit log has the same data.
+//! Tracks who wrote the JSON metadata files in `config/`. The broker keeps its metadata tables (topics, groups,
+//! offsets) as records in the commit log, called the *journal*, and also *exports* them to these files in RocketMQ's
+//! format. At startup an export is ignored, since the journal has the same data. A *foreign* file, written by an
+//! operator, RocketMQ or an earlier release, may be imported and replace its table.
 //!
-//! `config/exported.properties` lists the CRC-32 of each export. It is written before the file, and names both the old and the
-//! new content, so that a crash in between does not make the file look foreign.
+//! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
+//! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.
 
 pub(crate) mod legacy;
 
@@ -36,7 +37,7 @@ pub(crate) struct Exports {
     folder: PathBuf,
     /// `None` if there is no checksum file, which means that this release has never run on the store.
     checksums: Mutex<Option<Checksums>, { rank::FILE }>,
-    /// Whether the journal has all that the files have. Otherwise the next start has to import them.
+    /// Whether the journal contains all data in the JSON files. Otherwise the next start has to import them.
     is_covered_by_journal: AtomicBool,
 }
 
@@ -72,7 +73,7 @@ impl Exports {
         self.checksums.lock().is_some()
     }
 
-    /// Whether any checksum is listed, which means that the journal had all that the files had.
+    /// Whether any checksum is listed. Checksums are listed only while the journal contains all data in the JSON files.
     pub(crate) fn has_checksums(&self) -> bool {
         let checksums = self.checksums.lock();
         checksums
@@ -81,7 +82,8 @@ impl Exports {
             .any(|known| !known.is_empty())
     }
 
-    /// Whether somebody else has written the file. A missing file is not foreign.
+    /// Whether the file has an unlisted checksum, or a change log of a release up to 0.1.1 lies beside it. A missing
+    /// file is not in itself foreign.
     pub(crate) fn is_foreign(&self, name: &str) -> Result<bool, AtomicFileError> {
         let checksums = self.checksums.lock();
         let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
@@ -89,7 +91,7 @@ impl Exports {
         Ok(self.checksum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
     }
 
-    /// Whether there are files, and this broker has exported all of them from its journal.
+    /// Whether `topics.json` exists and no file is foreign.
     pub(crate) fn are_all_exported(&self) -> Result<bool, AtomicFileError> {
         for name in FILES {
             if self.is_foreign(name)? {
@@ -112,7 +114,7 @@ impl Exports {
         self.is_covered_by_journal.load(Ordering::Acquire)
     }
 
-    /// Records that the journal has all that the files have, so that no start imports them unless they change.
+    /// Records that the journal contains all data in the JSON files, so that no start imports them unless they change.
     pub(crate) fn mark_covered_by_journal(&self) -> Result<(), AtomicFileError> {
         let mut checksums = self.checksums.lock();
         let mut current = Checksums::new();
@@ -179,7 +181,7 @@ impl Exports {
 
     /// Drops the checksums of the files' previous content, so that a previous file is imported if an operator puts it
     /// back. Called after the last export at shutdown.
-    pub(crate) fn finish(&self) -> Result<(), AtomicFileError> {
+    pub(crate) fn forget_previous_checksums(&self) -> Result<(), AtomicFileError> {
         let mut checksums = self.checksums.lock();
         let Some(checksums) = checksums.as_mut().filter(|_| self.is_covered_by_journal()) else {
             return Ok(());

@@ -1,6 +1,7 @@
-//! An offline check of the journal (the metadata changes in the commit log), in a store that no broker has open. It
-//! finds gaps: records that are corrupt, deleted or from a later release, and so keep a broker from building its
-//! metadata tables.
+//! An offline check of the journal (the metadata changes in the commit log), in a store that no broker has open. A
+//! starting broker builds its metadata tables from the journal's newest snapshot (a full copy of the tables) and the
+//! records after it. This check finds the *gaps* that would prevent that: records that are corrupt, deleted or written
+//! by a later release.
 
 use std::path::Path;
 
@@ -15,6 +16,7 @@ use super::{Origin, is_journal_record};
 /// Visits the records of a log in order, and finds the gaps that a starting broker would find.
 #[derive(Debug)]
 pub struct JournalCheck {
+    /// What earlier startups have recorded: a truncated last record, and the gaps whose loss an operator has accepted.
     gap_file: GapFile,
     records: u64,
     last_record_offset: Option<i64>,
@@ -44,7 +46,7 @@ impl JournalCheck {
         }
         let at = record.physical_offset();
         let range = at..at + record.size() as i64;
-        let last = self.last_record_offset.replace(at);
+        let previous_offset = self.last_record_offset.replace(at);
         self.records += 1;
         let is_intact = matches!(check(record.raw(), VerifyBody::Crc), Verdict::Whole(_));
         if !is_journal_record(record) || !is_intact {
@@ -55,12 +57,12 @@ impl JournalCheck {
                 .gaps
                 .push(Gap::of_record(&range, GapCause::LaterRelease));
         };
-        // Each header points to the previous journal record, which reveals a missed one, and to the newest snapshot (-1
-        // for none).
+        // Each header has the offset of the previous journal record. If that is not the record last seen, one is
+        // missing. The header also has the offset of the newest snapshot, or -1.
         self.gaps
-            .extend(last.and_then(|last| header.gap_after(last)));
+            .extend(previous_offset.and_then(|last| header.gap_after(last)));
         self.snapshot_offset = Some(header.snapshot).filter(|start| *start >= 0);
-        // A start reads nothing before the newest snapshot.
+        // Gaps before the newest snapshot are harmless, because a starting broker does not read that far back.
         self.gaps.retain(|gap| gap.at >= header.snapshot);
     }
 
@@ -70,14 +72,15 @@ impl JournalCheck {
         self.records
     }
 
-    /// What keeps a broker from building its tables from a log that begins at `log_start`.
+    /// Describes each gap, with its remedy. `log_start` is the offset of the oldest log file.
     #[must_use]
     pub fn findings(&self, log_start: i64) -> Vec<String> {
         let deleted = self
             .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
-        // A last record that recovery has truncated is a gap, unless the journal has continued since.
+        // Recovery may have truncated a corrupt journal record at the end of the log. That is a gap, unless the journal
+        // has records from that offset on again.
         let truncated = self
             .gap_file
             .lost_tail()

@@ -1,9 +1,10 @@
-//! The file `config/journal-gaps`, with facts about lost records (gaps) of the metadata journal that the commit log
-//! itself cannot show. The file is removed when the journal has an intact snapshot again. Its lines are:
+//! The file `config/journal-gaps`, which remembers *gaps* across restarts. A gap is a lost record of the journal, the
+//! broker's metadata changes in the commit log. The file is removed once the journal has a new, intact snapshot of all
+//! metadata. Its lines are:
 //!
-//! * `lost FROM TO`: the log range of the journal's last record, which recovery has truncated. Without this line, no
-//!   later start would notice the loss.
-//! * `accepted OFFSET`: an operator has accepted the loss of the record at this offset.
+//! * `lost FROM TO`: crash recovery has truncated the journal's last record, which had this log range. The log shows no
+//!   trace of that, so later starts would not notice the loss without this line.
+//! * `accepted OFFSET`: an operator has accepted the loss of the record at this log offset.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -48,6 +49,7 @@ impl GapFile {
         self.lost_tail.clone()
     }
 
+    /// Records the range of a truncated last record, unless one at the same or a later offset is already recorded.
     pub(super) fn record_lost_tail(&mut self, range: Range<i64>) -> Result<(), StoreError> {
         if self
             .lost_tail

@@ -1,8 +1,12 @@
-//! The storage interface of the metadata journal, and its implementation on the commit log, where journal records are
-//! ordinary records in queue 0 of an internal topic.
+//! The storage interface of the *journal* (`JournalLog`), and its implementation on the commit log (`StoreLog`). The
+//! journal holds changes and periodic snapshots of the broker's metadata, as ordinary records in queue 0 of an internal
+//! topic.
 //!
-//! A *gap* is a journal record that cannot be applied. A *copy* is a record that delivers or moves a delayed or
-//! transactional message; it names its original, so delivery *progress* can be recovered from it.
+//! - A *gap* is a journal record that is lost or cannot be applied.
+//! - A *copy* is a record with which the broker delivers or moves a delayed or transactional message. It names its
+//!   original, so the delivery *progress* can be recovered from it.
+//! - The *exports* are the metadata written as RocketMQ's JSON files in `config/`.
+//! - An *epoch* is the part of the log that one master wrote in one term.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -33,10 +37,10 @@ const MAX_BODY_LEN: usize = 256 << 10;
 /// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
 /// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
-/// Number of log bytes that a new master scans for copies. A master journals their progress within a tick, so more can
-/// only follow if a broker without a journal continued the log.
+/// Maximum number of log bytes that a new master scans for copies whose progress is not in the journal yet. A master
+/// journals that progress promptly, so this limit is reached only if a broker without a journal has continued the log.
 const COPY_SCAN_LEN: i64 = 1 << 30;
-/// The size of a log file divided by this is reserved for the journal when the disk is full.
+/// When the disk is full, `1 / RESERVE_DIVISOR` of a log file stays reserved for the journal.
 const RESERVE_DIVISOR: i64 = 16;
 /// The host in journal records. Real addresses would needlessly make the records of replicas differ.
 const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -44,7 +48,7 @@ const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPE
 /// How much of the log is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
-    /// What consumers may see.
+    /// Up to the confirmed offset, the limit of what consumers may see.
     Confirmed,
     End,
 }
@@ -53,8 +57,8 @@ pub(crate) enum ReadLimit {
 pub(crate) enum RecordBody {
     Intact(Bytes),
     Corrupt,
-    /// Deleted, or sent by a producer to a broker that had no journal. The next record's back pointer shows whether a
-    /// journal record is missing.
+    /// Not usable as a journal record: either deleted, or a message that a producer sent to this topic on a broker
+    /// without a journal. Each journal record points to its predecessor, so the next one shows whether any is missing.
     Foreign,
 }
 
@@ -69,7 +73,8 @@ pub(crate) trait JournalLog {
     /// For how many more bytes the disk has room.
     fn free_bytes(&self) -> i64;
 
-    /// How far after [`Change::CopiesFollow`] a new master looks for copies.
+    /// How many bytes a new master scans for copies after [`Change::CopiesFollow`], the journal record that announces
+    /// them.
     fn copy_scan_len(&self) -> i64;
 
     /// Appends a record and returns its range in the log. If the record `deletes` a topic, that topic's queue offsets
@@ -94,14 +99,14 @@ pub(crate) trait JournalLog {
         visit: &mut dyn FnMut(Change),
     ) -> Result<(), StoreError>;
 
-    /// The topics that have had a message.
-    fn numbered_topics(&self) -> Vec<String>;
+    /// The topics that have had a message, and so have queue offsets.
+    fn topics_with_offsets(&self) -> Vec<String>;
 
     /// The next offsets of a topic's queues, by queue id.
     fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)>;
 
     /// Raises the next offsets of a topic's queues to at least `ends`, which the record at `at` lists.
-    fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64);
+    fn restore_queue_ends(&self, topic: &str, ends: &[(i32, i64)], at: i64);
 
     /// Deletes the messages that a topic has below an offset.
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError>;
@@ -110,12 +115,12 @@ pub(crate) trait JournalLog {
     fn set_low_watermark(&self, topic: &str, below: i64) -> Result<(), StoreError>;
 
     /// The deleted topics that still have messages in the log, each with the offset below which they are deleted.
-    fn deleted_messages(&self) -> Vec<(String, i64)>;
+    fn deleted_topics(&self) -> Vec<(String, i64)>;
 
     /// The queue offset of the oldest half message.
     fn min_half_offset(&self) -> i64;
 
-    /// Records that the journal has all that the JSON files in `config/` have, so that no start imports them.
+    /// Records that the journal now includes everything in the exports, so that later starts do not import them.
     fn mark_exports_covered(&self) -> Result<(), Refusal>;
 }
 
@@ -138,7 +143,7 @@ impl StoreLog {
         store
             .log_store()
             .keep_room((store.log().file_size() / RESERVE_DIVISOR) as usize);
-        // Retention must delete nothing until journal maintenance has reported where the snapshot is.
+        // Block retention for now. It must not delete the newest snapshot, whose position is reported later.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
         let mut gap_file = GapFile::open(root)?;
         if let Some(range) = internal::lost_journal_end(&store) {
@@ -161,7 +166,7 @@ impl StoreLog {
         self.gap_file.lock().accept(gaps)
     }
 
-    /// The range of the log that has to be replaced to close a gap. It may have other corrupt records too.
+    /// The log range to replace with a replica's bytes in order to repair a gap. It may include other corrupt records.
     pub(crate) fn corrupt_range(&self, gap: &Gap) -> Option<Range<i64>> {
         let corrupt = self.store.log_store().damage().ranges();
         let mut known = corrupt.iter().map(|range| range.from.get()..range.to.get());
@@ -240,7 +245,7 @@ impl StoreLog {
     }
 
     /// If `record` commits a transaction, identifies that transaction through the half message that the record points
-    /// to. The transaction's op message says the same, but may not have reached this log.
+    /// to. RocketMQ also records a commit in a separate "op" message, but that may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
@@ -346,14 +351,14 @@ impl JournalLog for StoreLog {
     ) -> Result<(), StoreError> {
         scan_skipping_corruption(&self.store, range, |record| {
             let origin = Origin::of(record).or_else(|| self.commit_origin(record));
-            let progress =
-                origin.and_then(|origin| origin.progress(record.topic(), record.queue_offset()));
+            let progress = origin
+                .and_then(|origin| origin.implied_change(record.topic(), record.queue_offset()));
             progress.into_iter().for_each(&mut *visit);
             Ok(())
         })
     }
 
-    fn numbered_topics(&self) -> Vec<String> {
+    fn topics_with_offsets(&self) -> Vec<String> {
         let mut topics = internal::topics_with_offsets(&self.store);
         // Sort, so that equal stores have equal snapshots.
         topics.sort_unstable();
@@ -366,7 +371,7 @@ impl JournalLog for StoreLog {
         ends
     }
 
-    fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64) {
+    fn restore_queue_ends(&self, topic: &str, ends: &[(i32, i64)], at: i64) {
         internal::restore_next_offsets(&self.store, topic, ends, PhysicalOffset(at));
     }
 
@@ -378,7 +383,7 @@ impl JournalLog for StoreLog {
         internal::set_low_watermark(&self.store, topic, below)
     }
 
-    fn deleted_messages(&self) -> Vec<(String, i64)> {
+    fn deleted_topics(&self) -> Vec<(String, i64)> {
         let deleted = self.store.queues().deleted_topics().into_iter();
         deleted
             .map(|(topic, below)| (topic.into(), below))
@@ -394,8 +399,8 @@ impl JournalLog for StoreLog {
             return Ok(());
         }
         may_block(|| {
-            // Fsync first: a power cut must not remove the snapshot that replaces the files. That snapshot also
-            // supersedes the recorded gaps.
+            // Fsync first: once the exports are no longer imported, a power cut must not lose the snapshot that
+            // replaces them. That snapshot also makes the recorded gaps irrelevant.
             self.store.log_store().flush()?;
             self.gap_file.lock().clear()?;
             Ok(self.exports.mark_covered_by_journal()?)

@@ -1,5 +1,7 @@
-//! An in-memory stand-in for the commit log, for the tests of the metadata journal and for the election simulation.
-//! Each entry takes one offset.
+//! An in-memory stand-in for the commit log, for unit tests and the election simulation. It backs the *journal*: the
+//! records of metadata changes (topics, groups, offsets) that a broker writes into its commit log, between the
+//! messages. Each entry takes one offset. There are no consume queues or files, so the `JournalLog` methods for those
+//! are stubs.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -18,10 +20,12 @@ use super::{Journal, JournalLog, Origin, ReadLimit};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Content {
+    /// The body of a journal record.
     Journal(Bytes),
     /// A record of the journal that cannot be read.
     Corrupt,
-    /// A message: its topic, its number and, for the copy of a delayed or transactional message, its origin.
+    /// A message: its topic, a number that identifies it in tests and, if it is the delivered copy of a delayed or
+    /// transactional message, the position of the original.
     Message(&'static str, u32, Option<Origin>),
 }
 
@@ -36,34 +40,36 @@ pub(crate) struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct MemoryLogState {
     pub(crate) entries: Vec<Entry>,
-    /// `None`: all entries are confirmed.
+    /// The number of entries that count as replicated. `None`: all of them.
     pub(crate) confirmed: Option<usize>,
     /// Appends fail when the log has this length.
-    pub(crate) limit: usize,
+    pub(crate) max_entries: usize,
+    /// The epoch that new entries get.
     pub(crate) epoch: i64,
     pub(crate) max_body_len: usize,
+    /// Each topic whose messages were deleted, with the log offset below which they were.
     pub(crate) deleted: Vec<(String, i64)>,
 }
 
 impl MemoryLogState {
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
-        let at = self.entries.len();
+        let offset = self.entries.len();
         let epoch = self.epoch;
-        if at >= self.limit {
+        if offset >= self.max_entries {
             return Err(Refusal::unavailable(RefusalKind::NotMaster, "shut"));
         }
         self.entries.push(Entry { epoch, content });
-        Ok(at as i64..at as i64 + 1)
+        Ok(offset as i64..offset as i64 + 1)
     }
 }
 
-/// All clones are the same log.
+/// A shared handle to the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<MemoryLogState>>);
 
 impl MemoryLog {
     /// The journal of a broker that starts with this log.
-    pub(crate) fn journal(&self) -> Journal<Self> {
+    pub(crate) fn open_journal(&self) -> Journal<Self> {
         self.0.borrow_mut().confirmed = None;
         Journal::open(
             self.clone(),
@@ -113,7 +119,9 @@ impl JournalLog for MemoryLog {
             .take(end)
             .skip(from.max(0) as usize);
         let records = entries.filter(|(_, entry)| !matches!(entry.content, Content::Message(..)));
-        Ok(records.map(|(at, _)| at as i64..at as i64 + 1).collect())
+        Ok(records
+            .map(|(offset, _)| offset as i64..offset as i64 + 1)
+            .collect())
     }
 
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
@@ -137,7 +145,7 @@ impl JournalLog for MemoryLog {
         )
     }
 
-    fn numbered_topics(&self) -> Vec<String> {
+    fn topics_with_offsets(&self) -> Vec<String> {
         Vec::new()
     }
 
@@ -145,8 +153,9 @@ impl JournalLog for MemoryLog {
         Vec::new()
     }
 
-    fn continue_queues(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
+    fn restore_queue_ends(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
 
+    /// Reports the metadata changes that the copies in `range` imply: a copy marks its original as delivered.
     fn scan_progress(
         &self,
         range: Range<i64>,
@@ -154,7 +163,10 @@ impl JournalLog for MemoryLog {
     ) -> Result<(), StoreError> {
         for entry in &self.0.borrow().entries[range.start as usize..range.end as usize] {
             if let Content::Message(topic, _, Some(origin)) = entry.content {
-                origin.progress(topic, 0).into_iter().for_each(&mut *visit);
+                origin
+                    .implied_change(topic, 0)
+                    .into_iter()
+                    .for_each(&mut *visit);
             }
         }
         Ok(())
@@ -171,7 +183,7 @@ impl JournalLog for MemoryLog {
         Ok(())
     }
 
-    fn deleted_messages(&self) -> Vec<(String, i64)> {
+    fn deleted_topics(&self) -> Vec<(String, i64)> {
         self.0.borrow().deleted.clone()
     }
 

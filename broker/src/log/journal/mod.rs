@@ -2,8 +2,14 @@
 //! delayed messages and transactions are records of the commit log. The in-memory tables are derived from those
 //! records, so they are as durable as messages, and equal on all replicas.
 //!
-//! A master appends a change and then applies it (`writer`). A start, a slave and a promotion all build the tables in one way:
-//! they load the newest snapshot and apply what follows (`reader`).
+//! "The log" is the commit log, and "the journal" is the metadata records in it. A *snapshot* is a series of such
+//! records with the content of all tables. A *gap* is a record that cannot be applied.
+//!
+//! A master appends a change and then applies it (`writer`). A broker that starts, follows a master or becomes master
+//! loads the newest snapshot and applies the records after it (`reader`).
+//!
+//! A delayed or transactional message is delivered by appending a *copy* of it to its real topic. The *progress*, that
+//! is, which originals have been delivered, is buffered and journaled later.
 //!
 //! | module | what |
 //! |---|---|
@@ -51,7 +57,8 @@ pub(crate) use origin::{Origin, first_half_offset, is_journal_record};
 pub(crate) use upkeep::Activity;
 pub(crate) use writer::Writer;
 
-/// Bytes budgeted for a queue id and its offset. Generous, so that the rest of a record has room for the names.
+/// Bytes of a record that are budgeted for one queue id and its offset. Overestimated, to leave room for the group and
+/// topic names.
 const BYTES_PER_OFFSET: usize = 64;
 
 /// The journal of one broker.
@@ -78,25 +85,24 @@ enum TableSource {
 
 #[derive(Debug, Default)]
 struct State {
-    is_leading: bool,
+    is_master: bool,
     source: TableSource,
-    /// The last record that was read or written.
-    last: Option<Range<i64>>,
+    /// The log range of the last journal record that was read or written.
+    last_record: Option<Range<i64>>,
     /// The newest complete snapshot.
     snapshot: Option<Range<i64>>,
     /// Bytes of the journal records after the snapshot.
     bytes_since_snapshot: i64,
-    /// From this offset on, the log may have copies of delayed or transactional messages whose progress is in no
-    /// journal record yet.
+    /// From this log offset on, there may be copies whose progress is not journaled yet.
     copies_from: Option<i64>,
     /// On a master: the progress of those copies, until it is written.
-    buffered: BufferedProgress,
-    /// End of the last record that changed a lock.
+    buffered_progress: BufferedProgress,
+    /// The log offset after the last record that changed a consumer's queue lock.
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
-    /// The log offset of a snapshot record that lists the next offsets of the consume queues. Releases up to `5dcdc27`
-    /// write none.
+    /// The log offset of the snapshot record that lists the next offset of each consume queue. Snapshots written by
+    /// releases up to commit `5dcdc27` lack that record.
     queue_ends_at: Option<i64>,
     /// The tables have progress that this broker could not write before it stopped being master.
     is_ahead_of_log: bool,
@@ -109,12 +115,12 @@ struct State {
 impl State {
     /// The log offset up to which journal records were read or written.
     fn read_to(&self) -> i64 {
-        self.last.as_ref().map_or(0, |last| last.end)
+        self.last_record.as_ref().map_or(0, |last| last.end)
     }
 
     /// Updates the positions after a record was read or written.
     fn advance_past(&mut self, range: &Range<i64>, head: &RecordHeader) {
-        self.last = Some(range.clone());
+        self.last_record = Some(range.clone());
         self.bytes_since_snapshot += range.end - range.start;
         if matches!(
             head.kind,
@@ -161,7 +167,8 @@ impl<L: JournalLog> Journal<L> {
         self.lock().source != TableSource::External
     }
 
-    /// Whether the tables can be built from the log, also if they have been replaced since.
+    /// Whether the log still holds a snapshot, with no gap since its start. The tables could then be rebuilt from the
+    /// log, whatever their current source.
     pub(crate) fn has_snapshot(&self) -> bool {
         let state = self.lock();
         state.gaps.is_empty()
@@ -173,14 +180,14 @@ impl<L: JournalLog> Journal<L> {
 
     /// Log offset of the last record.
     pub(crate) fn last_record(&self) -> Option<i64> {
-        self.lock().last.as_ref().map(|last| last.start)
+        self.lock().last_record.as_ref().map(|last| last.start)
     }
 
-    /// Runs `replace`, which fills the tables from files or from a master without a journal. A master then begins with
-    /// a snapshot of them.
+    /// Runs `replace`, which fills the tables from files or from a master without a journal. The log then no longer
+    /// describes the tables, so this broker writes a snapshot when it becomes master.
     pub(crate) fn replace_tables<R>(&self, replace: impl FnOnce() -> R) -> R {
         let mut state = self.lock();
-        debug_assert!(!state.is_leading);
+        debug_assert!(!state.is_master);
         self.set_source(&mut state, TableSource::External);
         replace()
     }
@@ -221,7 +228,7 @@ impl<L: JournalLog> Journal<L> {
         (self.log.max_body_len() / BYTES_PER_OFFSET).max(1)
     }
 
-    /// How many bytes of a filter module fit into a change.
+    /// How many bytes of a filter's WebAssembly module fit into one change. Larger modules are split.
     fn max_module_part_len(&self) -> usize {
         (self.log.max_body_len() / 2).max(1)
     }
@@ -235,13 +242,14 @@ impl<L: JournalLog> Journal<L> {
         change: Change,
         range: &Range<i64>,
     ) -> Result<(), StoreError> {
-        // The topic whose messages are to be deleted, and the log offset below which they are.
+        // If the change deletes messages: their topic, and the log offset below which they are deleted.
         let deleted = match &change {
             Change::TopicDeleted(_, topic) => Some((topic.clone(), range.end)),
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay fills temporary tables, and passes only the final low watermarks to the store.
+        // A replay of the log fills temporary tables instead of `self.tables`. It skips the store's low watermarks
+        // here, and sets the final ones with `apply_low_watermarks`.
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {
@@ -251,7 +259,7 @@ impl<L: JournalLog> Journal<L> {
                 watermark_topic = Some(topic.clone())
             }
             Change::QueueEnds { topic, ends } => {
-                self.log.continue_queues(topic, ends, range.start);
+                self.log.restore_queue_ends(topic, ends, range.start);
                 state.queue_ends_at = Some(range.start);
             }
             Change::CopiesFollow => state.copies_from = Some(range.end),
@@ -280,9 +288,9 @@ impl<L: JournalLog> Journal<L> {
 
     /// Called when this broker becomes master: applies the whole log, and accepts changes from now on. Renewals of
     /// queue locks are not journaled, so all locks count as renewed at `locks_renewed_ms`.
-    pub(crate) fn lead(&self, locks_renewed_ms: i64) -> Result<(), StoreError> {
+    pub(crate) fn become_master(&self, locks_renewed_ms: i64) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        if state.is_leading {
+        if state.is_master {
             return Ok(());
         }
         self.apply_new_records(state, ReadLimit::End)?;
@@ -298,21 +306,23 @@ impl<L: JournalLog> Journal<L> {
         if let Some(from) = state.copies_from {
             let end = self.log.end().min(from + self.log.copy_scan_len());
             self.log.scan_progress(from..end, &mut |change| {
-                state.buffered.apply_and_buffer(&self.tables, change)
+                state
+                    .buffered_progress
+                    .apply_and_buffer(&self.tables, change)
             })?;
         }
         self.tables.locks.renew_all(locks_renewed_ms);
-        state.is_leading = true;
+        state.is_master = true;
         state.locks_end = state.read_to();
         Ok(())
     }
 
     /// Called when this broker is no longer master: stops accepting changes.
-    pub(crate) fn follow(&self) {
+    pub(crate) fn stop_being_master(&self) {
         let mut state = self.lock();
-        state.is_leading = false;
-        state.is_ahead_of_log |= !state.buffered.is_empty();
-        state.buffered = BufferedProgress::default();
+        state.is_master = false;
+        state.is_ahead_of_log |= !state.buffered_progress.is_empty();
+        state.buffered_progress = BufferedProgress::default();
         state.snapshot_started_at = None;
         state.snapshot_failure = None;
     }
@@ -322,11 +332,11 @@ impl<L: JournalLog> Journal<L> {
         self.lock().is_ahead_of_log
     }
 
-    /// Locks the journal for writing; fails on a slave. Until the writer is dropped, only offset commits can change the
-    /// tables without it.
+    /// Locks the journal for writing; fails on a slave. While the writer exists, nothing else can change the tables,
+    /// except commits of consumer offsets.
     pub(crate) fn writer(&self) -> Result<Writer<'_, L>, Refusal> {
         let state = self.lock();
-        if !state.is_leading {
+        if !state.is_master {
             return Err(not_master());
         }
         Ok(Writer {

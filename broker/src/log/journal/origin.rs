@@ -1,9 +1,12 @@
-//! When the broker delivers or moves a delayed, timed or transactional message, the new record names the original:
-//! its *origin*. So the commit log itself shows which delayed messages are delivered and which transactions have ended,
-//! and none is processed twice after a crash or a failover.
+//! The *origin* of a record that the broker has written itself.
 //!
-//! The origin is a negative `preparedTransactionOffset`. Unlike a property, a producer cannot set that field, and a consumer
-//! that sends a message on does not copy it. The message of a commit has the offset of its half message there, as in RocketMQ.
+//! Delayed, timed and transactional (half) messages wait in internal queues. When the broker delivers one, or moves it
+//! by copying it to the end of the log, the new record names the original. The commit log itself thus shows which
+//! messages are delivered and which transactions have ended, so none is processed twice after a crash or a failover.
+//!
+//! The origin is stored as a negative number in the record's field `preparedTransactionOffset`. Unlike a property, that
+//! field cannot be set by a producer, and is not copied when a consumer republishes a message. Non-negative values keep
+//! RocketMQ's meaning: a committed transactional message has the offset of its half message there.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
@@ -13,18 +16,19 @@ use crate::state::Change;
 /// Bits for the delay level.
 const LEVEL_BITS: u32 = 16;
 
-/// What a record was made for.
+/// Why the broker wrote a record. A transaction is identified by the queue offset of its first half message, even after
+/// that message has been copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A record of the metadata journal.
+    /// A record of the journal: the changes to topics, groups and offsets that the broker stores in the commit log.
     Journal,
     /// Delivers or moves the delayed message at this offset of a level's queue.
     Delayed { level: i32, offset: i64 },
     /// Delivers or moves the timer with this queue offset. Encoded like a delayed message of level 0.
     Timed(i64),
-    /// Ends the transaction whose first half message has this queue offset.
+    /// Ends this transaction.
     EndsTransaction(i64),
-    /// A copy of the half message of the transaction whose first half message has this queue offset.
+    /// A copy of the half message of this transaction, which is still open.
     ContinuesTransaction(i64),
 }
 
@@ -67,10 +71,11 @@ impl Origin {
 
     /// The change of the metadata tables that is implied by a record with this origin, stored in `topic` at
     /// `queue_offset`.
-    pub(crate) fn progress(self, topic: &str, queue_offset: i64) -> Option<Change> {
+    pub(crate) fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
-            // No transaction begins at the offset of a copy. Marking that offset as ended keeps the ended offsets in
-            // few ranges.
+            // A copied half message takes up a queue offset that identifies no transaction. Ended transactions are
+            // stored as ranges of offsets, so mark this offset as ended; otherwise it would leave a permanent gap
+            // between two ranges.
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
                 Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))
             }
@@ -92,7 +97,8 @@ impl Origin {
     }
 }
 
-/// The queue offset of the half message with which the transaction of this half message began.
+/// The queue offset that identifies the transaction of `half`: that of the original if `half` is a copy, otherwise its
+/// own.
 pub(crate) fn first_half_offset(half: &MessageView) -> i64 {
     match Origin::of(half) {
         Some(Origin::ContinuesTransaction(first)) => first,

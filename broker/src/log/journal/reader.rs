@@ -1,6 +1,10 @@
-//! Builds the metadata tables from the journal records in the commit log: loads the newest snapshot, and applies the
-//! changes after it. A record that cannot be applied is never skipped. It becomes a *gap*, and the tables are not
-//! trusted until a later snapshot is loaded.
+//! Builds the broker's metadata tables (topics, groups, offsets) from the *journal*: the commit log records that hold
+//! changes of those tables. From time to time the journal has a *snapshot*, a full copy of the tables written as
+//! several part records and an end record. Each record's header points to the previous record and to the newest
+//! complete snapshot.
+//!
+//! The reader loads that snapshot and applies the changes after it. A record that cannot be applied is never skipped.
+//! It becomes a *gap*, and the tables are not trusted until a later snapshot is loaded.
 
 use std::ops::Range;
 
@@ -18,8 +22,9 @@ impl<L: JournalLog> Journal<L> {
     /// snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        // A former master has to reload if its tables hold progress that it could not write (`is_ahead_of_log`).
-        if state.source == TableSource::Log && (state.is_leading || !state.is_ahead_of_log) {
+        // Tables that were built from the log still match it, except on a former master that has applied changes which
+        // it could not write (`is_ahead_of_log`).
+        if state.source == TableSource::Log && (state.is_master || !state.is_ahead_of_log) {
             return Ok(());
         }
         // Find the newest snapshot through the header of the last readable record. If there is none (-1) or it is
@@ -31,7 +36,8 @@ impl<L: JournalLog> Journal<L> {
             .filter(|start| *start >= self.log.start().max(0));
         let from = snapshot_start.or(newest.map(|(at, _)| at)).unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
-        // A last record that recovery has truncated is a gap too, unless the journal has continued since.
+        // Recovery may have truncated a corrupt journal record at the end of the log. That is a gap too, unless the
+        // journal has records from that offset on again.
         let lost_tail = self
             .log
             .lost_tail()
@@ -40,10 +46,11 @@ impl<L: JournalLog> Journal<L> {
             .gaps
             .extend(lost_tail.map(|lost| Gap::of_record(&lost, GapCause::Corrupt)));
         if snapshot_start.is_none() && loaded.gaps.is_empty() {
-            state.last = loaded.last;
+            state.last_record = loaded.last_record;
             return Ok(());
         }
-        // If the snapshot's end record is one of the gaps, an empty range keeps at least its start.
+        // The replay learns a snapshot's range from its end record. If that record was unreadable, remember at least
+        // the start, as an empty range.
         loaded.snapshot =
             snapshot_start.map(|start| loaded.snapshot.take().unwrap_or(start..start));
         self.install(state, &tables, loaded)
@@ -70,9 +77,9 @@ impl<L: JournalLog> Journal<L> {
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
         // Pretend that a record ended right before the range, so that a missing first record is noticed like any other.
-        let before = range.start - 1..range.start;
+        let sentinel = range.start - 1..range.start;
         let mut state = State {
-            last: Some(before.clone()),
+            last_record: Some(sentinel.clone()),
             ..State::default()
         };
         let mut gaps = Vec::new();
@@ -86,8 +93,9 @@ impl<L: JournalLog> Journal<L> {
             else {
                 continue;
             };
-            // Apply ordinary changes and the parts of the first snapshot, but not those of later snapshots. The header
-            // of a part still points to the previous complete snapshot.
+            // Apply ordinary changes, and the parts of the snapshot at `range.start`; skip the parts of later
+            // snapshots. A part's header points to the previous complete snapshot, which lies before the range only for
+            // that first one.
             let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
             if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {
@@ -96,8 +104,8 @@ impl<L: JournalLog> Journal<L> {
             }
             state.advance_past(record_range, &header);
         }
-        // Remove the pretended record if no real one was read.
-        state.last.take_if(|last| *last == before);
+        // Remove the sentinel if no real record was read.
+        state.last_record.take_if(|last| *last == sentinel);
         Ok((tables, State { gaps, ..state }))
     }
 
@@ -132,7 +140,7 @@ impl<L: JournalLog> Journal<L> {
             RecordBody::Corrupt => Err(GapCause::Corrupt),
             RecordBody::Intact(body) => Record::decode(&body).ok_or(GapCause::LaterRelease),
         };
-        let last = state.last.replace(record_range.clone());
+        let last = state.last_record.replace(record_range.clone());
         gaps.extend(match &record {
             Ok(record) => last.and_then(|last| record.header.gap_after(last.start)),
             Err(cause) => Some(Gap::of_record(record_range, *cause)),
@@ -143,7 +151,7 @@ impl<L: JournalLog> Journal<L> {
     /// On a slave: applies the records that the master has confirmed.
     pub(crate) fn catch_up(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        if state.is_leading {
+        if state.is_master {
             return Ok(());
         }
         self.apply_new_records(state, ReadLimit::Confirmed)
@@ -171,14 +179,17 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::SnapshotPart, TableSource::Log) => {
-                    // Apply only the queue ends, which go to the store. The tables have the rest of a snapshot already.
-                    let is_new = |change: &Change| matches!(change, Change::QueueEnds { .. });
-                    for change in changes.into_iter().filter(is_new) {
+                    // The tables are up to date, so they need nothing from a snapshot. Apply only the end offsets of
+                    // the queues, which go to the store and not to the tables.
+                    let is_queue_ends =
+                        |change: &Change| matches!(change, Change::QueueEnds { .. });
+                    for change in changes.into_iter().filter(is_queue_ends) {
                         self.apply(&self.tables, state, change, &record_range)?;
                     }
                 }
                 (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
-                // Trim the set of ended transactions, as the master did for this snapshot.
+                // For each snapshot, the master forgets the ended transactions whose half (prepared) messages are
+                // deleted. Do the same.
                 (RecordKind::SnapshotEnd, TableSource::Log) => self
                     .tables
                     .ended_transactions
@@ -186,8 +197,8 @@ impl<L: JournalLog> Journal<L> {
                 // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
                 // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
-                // Load the snapshot. A replacing snapshot has content that earlier records lack, so even up-to-date
-                // tables need it.
+                // Load the snapshot. Even up-to-date tables need one that ends with `ReplacingSnapshotEnd`, because it
+                // has content that no earlier record has.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {
@@ -203,7 +214,7 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Applies no more changes if there is a gap.
+    /// If there are gaps, marks the tables as `Incomplete`, so that no more changes are applied.
     fn stop_at_gaps(&self, state: &mut State, gaps: Vec<Gap>) {
         if !gaps.is_empty() && state.source != TableSource::Incomplete {
             state.gaps = gaps;
@@ -211,9 +222,9 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// Records a gap if the log's first files are deleted and it has no snapshot. Called when exported files show that
-    /// it once had one.
-    pub(crate) fn expect_snapshot(&self) {
+    /// Records a gap if the log has no snapshot and its first files are deleted. The caller knows from the tables'
+    /// exported files that there was a snapshot, so it must have been in those log files.
+    pub(crate) fn record_gap_if_snapshot_deleted(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {
             self.stop_at_gaps(state, vec![Gap::of_deleted_snapshot(self.log.start())]);

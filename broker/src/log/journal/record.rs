@@ -1,4 +1,5 @@
-//! The format of a journal record, which stores changes of the metadata tables in the commit log. Its body is a header
+//! The format of a journal record. The *journal* is the chain of commit log records that store changes of the broker's
+//! metadata tables. A *snapshot* is a series of them with the tables' whole content. A record's body is a header
 //! (version, kind, offset of the newest snapshot, offset of the previous record) followed by the encoded changes.
 
 use bytes::{Buf, BufMut};
@@ -17,7 +18,7 @@ pub(super) enum RecordKind {
     Changes = 0,
     /// A part of a snapshot. Valid only if the snapshot's end record follows.
     SnapshotPart = 1,
-    /// Ends a snapshot that equals the result of the earlier records.
+    /// Ends a snapshot whose content is what replaying the earlier records yields.
     SnapshotEnd = 2,
     /// Ends a snapshot of tables that did not come from the log, such as imported files. Every broker has to load it.
     ReplacingSnapshotEnd = 3,
@@ -42,9 +43,10 @@ impl RecordHeader {
         body
     }
 
-    /// The record that a reader has missed if it comes to this one from the record at `last`.
-    pub(super) fn gap_after(&self, last: i64) -> Option<Gap> {
-        (self.previous > last).then_some(Gap {
+    /// Checks for a missed record, given the log offset of the last record that was read. Returns a gap if this
+    /// record's predecessor lies after that one.
+    pub(super) fn gap_after(&self, last_read_offset: i64) -> Option<Gap> {
+        (self.previous > last_read_offset).then_some(Gap {
             at: self.previous,
             end: None,
             cause: GapCause::Corrupt,
@@ -97,17 +99,17 @@ pub(super) fn decode_changes(mut bytes: &[u8]) -> Option<Vec<Change>> {
 /// The changes in the body of a record that is no part of a snapshot.
 #[cfg(test)]
 pub(crate) fn changes_in(body: &[u8]) -> Vec<Change> {
-    changes_if(RecordKind::Changes, body)
+    changes_of_kind(RecordKind::Changes, body)
 }
 
 /// The changes in the body of a record that is a part of a snapshot.
 #[cfg(test)]
 pub(crate) fn changes_in_snapshot(body: &[u8]) -> Vec<Change> {
-    changes_if(RecordKind::SnapshotPart, body)
+    changes_of_kind(RecordKind::SnapshotPart, body)
 }
 
 #[cfg(test)]
-fn changes_if(kind: RecordKind, body: &[u8]) -> Vec<Change> {
+fn changes_of_kind(kind: RecordKind, body: &[u8]) -> Vec<Change> {
     let record = Record::decode(body).filter(|record| record.header.kind == kind);
     record.map_or_else(Vec::new, |record| record.changes)
 }

@@ -1,5 +1,8 @@
-//! Last-resort recovery of the metadata tables from a journal with gaps (corrupt or deleted records) that no other
-//! broker can fill. Keeps what is readable, and describes to the operator what may be lost.
+//! Last-resort recovery of the broker's metadata tables (topics, groups, offsets and so on) from a corrupt journal.
+//!
+//! The *journal* is the sequence of metadata changes that the broker stores in its commit log. It includes *snapshots*,
+//! full copies of the tables that span several records. A *gap* is a corrupt or deleted journal record. If no other
+//! broker can fill a gap, salvaging keeps what is readable, and tells the operator what may be lost.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +20,9 @@ const MAX_LISTED_ITEMS: usize = 20;
 const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
 
 impl Journal<StoreLog> {
-    /// Accepts the tables that result from the readable records, and treats them like imported tables. Returns a line
-    /// for each gap.
+    /// Rebuilds the tables from the readable records. They are then marked as `External`, like tables imported from
+    /// files, so that journal records are ignored until the next snapshot. Returns a line for the operator about each
+    /// gap.
     pub(crate) fn salvage(&self) -> Result<Vec<String>, StoreError> {
         let state = &mut *self.lock();
         let gaps = state.gaps.clone();
@@ -39,8 +43,9 @@ impl Journal<StoreLog> {
                 .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
         }
         self.apply_low_watermarks(&self.tables)?;
-        // Recover delivery progress from the delivered copies of delayed and transactional messages, so that none is
-        // delivered again. Scan from the snapshot if it is complete, and otherwise the whole log.
+        // Delivering a delayed or transactional message appends a copy of it to the commit log. Recover the delivery
+        // progress from those copies, so that nothing is delivered twice. Scan from the snapshot if it is complete, and
+        // otherwise the whole log.
         let snapshot_start = state
             .snapshot
             .as_ref()
@@ -54,12 +59,13 @@ impl Journal<StoreLog> {
         let mut lines = Vec::new();
         let mut may_lack_in_flight_state = false;
         for gap in &gaps {
-            let guess = self.decode_unchecked(gap);
-            // A lost snapshot part is harmless if the older snapshot was loaded. Check its position as well as its
-            // kind, since the kind may be the corrupt byte.
+            let unverified = self.decode_unchecked(gap);
+            // The gap is a part of the newest snapshot, and the older snapshot was loaded instead, so nothing is lost.
+            // The record's kind alone does not prove this, because the kind itself may be corrupt; its position is
+            // checked too.
             if !is_snapshot_incomplete
                 && is_in_snapshot(gap)
-                && guess
+                && unverified
                     .as_ref()
                     .is_some_and(|record| record.header.kind == RecordKind::SnapshotPart)
             {
@@ -68,14 +74,15 @@ impl Journal<StoreLog> {
                 ));
                 continue;
             }
-            let is_receipt = |change: &Change| matches!(change, Change::Received { .. });
-            lines.push(description(gap, guess.as_ref()));
+            let is_pop_delivery = |change: &Change| matches!(change, Change::Received { .. });
+            lines.push(describe_gap(gap, unverified.as_ref()));
             may_lack_in_flight_state |=
-                guess.is_none_or(|record| record.changes.iter().any(is_receipt));
+                unverified.is_none_or(|record| record.changes.iter().any(is_pop_delivery));
         }
         if may_lack_in_flight_state {
-            // Forget the POP state of all groups and topics. Otherwise a group's cursor could be past messages that are
-            // no longer known to be in flight.
+            // A lost record may have listed unacknowledged messages. The group's read position could already be past
+            // them, and they would never be redelivered. So forget the POP state of all groups and topics
+            // (`None, None`).
             self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
         }
@@ -89,19 +96,21 @@ impl Journal<StoreLog> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
-        // Only an ordinary snapshot equals the result of the earlier records; one of imported tables does not.
+        // The newest snapshot can be reconstructed only if it merely sums up the earlier records, which the end record
+        // `SnapshotEnd` indicates. A snapshot of tables imported from elsewhere cannot.
         let follows_from_older = self
             .last_header_below(newest.end)?
             .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);
-        let older = self
+        // Each record's header has the start offset of the snapshot on which the record builds.
+        let older_start = self
             .last_header_below(newest.start)?
             .map(|(_, head)| head.snapshot);
-        let Some(older) =
-            older.filter(|older| follows_from_older && *older >= self.log.start().max(0))
+        let Some(older_start) =
+            older_start.filter(|older| follows_from_older && *older >= self.log.start().max(0))
         else {
             return Ok(false);
         };
-        let (tables, loaded) = self.replay(older..state.read_to())?;
+        let (tables, loaded) = self.replay(older_start..state.read_to())?;
         let is_intact = loaded.gaps.iter().all(|gap| gap.at >= newest.start);
         if is_intact {
             self.tables.replace(&tables);
@@ -111,7 +120,7 @@ impl Journal<StoreLog> {
 
     /// Describes the gap, and what is unknown because of it.
     pub(crate) fn describe(&self, gap: &Gap) -> String {
-        description(gap, self.decode_unchecked(gap).as_ref())
+        describe_gap(gap, self.decode_unchecked(gap).as_ref())
     }
 
     /// Decodes a corrupt record without verifying it. The result is good enough for an operator message, but must not
@@ -125,11 +134,11 @@ impl Journal<StoreLog> {
     }
 }
 
-fn description(gap: &Gap, guess: Option<&Record>) -> String {
-    let Some(record) = guess else {
+fn describe_gap(gap: &Gap, unverified: Option<&Record>) -> String {
+    let Some(record) = unverified else {
         return format!("{gap}. {UNKNOWN_CONTENT}");
     };
-    let subjects: BTreeSet<String> = record.changes.iter().map(subject).collect();
+    let subjects: BTreeSet<String> = record.changes.iter().map(describe_change).collect();
     let more = subjects.len().saturating_sub(MAX_LISTED_ITEMS);
     let mut named: Vec<String> = subjects.into_iter().take(MAX_LISTED_ITEMS).collect();
     named.extend((more > 0).then(|| format!("{more} more")));
@@ -143,7 +152,7 @@ fn description(gap: &Gap, guess: Option<&Record>) -> String {
 }
 
 /// What a change is about. Names are quoted and escaped, since they come from corrupt bytes.
-fn subject(change: &Change) -> String {
+fn describe_change(change: &Change) -> String {
     match change {
         Change::Topic(_, topic) => format!("the settings of topic {:?}", topic.topic_name),
         Change::TopicDeleted(_, topic) | Change::MessagesDeleted { topic, .. } => {

@@ -1,6 +1,10 @@
-//! Writes a snapshot of all metadata tables to the journal in the commit log, so that older journal records are no
-//! longer needed. The journal's lock is released between batches, so the changes of concurrent requests are interleaved
-//! with the snapshot's parts.
+//! Writes a snapshot of the broker's metadata tables (topics, groups, offsets). The tables are persisted as the
+//! journal: records of `Change`s, stored in the commit log among the messages. A snapshot is a series of such changes
+//! that rebuilds all tables, so that older journal records are no longer needed. It also holds the "queue ends", the
+//! next offset of each consume queue.
+//!
+//! A snapshot is written in batches ("parts"). The journal's lock is released between them, so the changes of
+//! concurrent requests are interleaved with the parts.
 //!
 //! A reader applies parts and changes in log order. That gives the right tables, because each batch holds the state of
 //! its items as of its position in the log, and overwrites the effect of earlier changes.
@@ -19,10 +23,10 @@ use super::{Journal, JournalLog, TableSource, Writer, not_master};
 
 /// Minimum bytes of changes after a snapshot before their size makes a new snapshot due.
 const MIN_CHANGE_BYTES: i64 = 1 << 20;
-/// A snapshot that only lets slaves delete old files is due when the log has grown by this multiple of the snapshot's
-/// size.
+/// Slaves cannot delete the log file that holds the newest snapshot, or any later file. So a new snapshot is also due
+/// once the log has grown by this multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: i64 = 64;
-/// Size of a batch, in changes with the maximum number of offsets. That fills about one record.
+/// A batch is as large as this many changes of the maximum size. That fills about one record.
 const CHANGES_PER_BATCH: usize = 4;
 /// The size estimate for a change without a list of queues, in units of one queue offset.
 const ITEM_COST: usize = 16;
@@ -32,7 +36,8 @@ const PLENTY_OF_ROOM: i64 = 1 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<L: JournalLog> Journal<L> {
-    /// Writes all tables to the log. Repeats the last refusal for a while instead of trying again.
+    /// Writes all tables to the log. For `RETRY_BACKOFF` after a non-transient failure, returns that failure without
+    /// trying again.
     pub(crate) fn snapshot(&self) -> Result<(), Refusal> {
         let failure = self.lock().snapshot_failure.clone();
         if let Some((at, refusal)) = failure
@@ -81,7 +86,7 @@ impl<L: JournalLog> Journal<L> {
     /// The snapshot items for all tables and deleted topics. An item is a list of changes that must stay in one batch.
     fn table_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = Change::TopicsVersion(self.tables.topics.version());
-        let deleted = self.log.deleted_messages().into_iter();
+        let deleted = self.log.deleted_topics().into_iter();
         let deleted = deleted.map(|(topic, below)| vec![Change::MessagesDeleted { topic, below }]);
         [vec![version]]
             .into_iter()
@@ -94,7 +99,7 @@ impl<L: JournalLog> Journal<L> {
 
     /// The snapshot items that hold the next offsets of all consume queues.
     fn queue_end_items(&self) -> impl Iterator<Item = Vec<Change>> {
-        let ends = self.log.numbered_topics().into_iter().map(|topic| {
+        let ends = self.log.topics_with_offsets().into_iter().map(|topic| {
             let change = |ends: &[(i32, i64)]| Change::QueueEnds {
                 topic: topic.clone(),
                 ends: ends.to_vec(),
@@ -105,8 +110,8 @@ impl<L: JournalLog> Journal<L> {
                 .map(change)
                 .collect()
         });
-        // Queue ends are encoded as the offsets of a reserved group. Earlier releases take them for real offsets, so
-        // this last change deletes them there.
+        // Queue ends are encoded as the consumer offsets of a reserved group. An earlier release that reads this log
+        // would keep them as real offsets, so a final change deletes that group's offsets.
         ends.chain([vec![Change::OffsetsDeleted {
             group: QUEUE_ENDS_GROUP.to_owned(),
             topic: None,
@@ -115,8 +120,8 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether the changes have outgrown the snapshot, the snapshot keeps old log files from being deleted, or it lacks
-    /// the queue ends that a new slave needs.
+    /// Whether to write a new snapshot. `file_size` is that of a commit log file, and `blocks_retention` says that the
+    /// last snapshot keeps expired files from being deleted.
     pub(crate) fn is_snapshot_due(&self, file_size: i64, blocks_retention: bool) -> bool {
         let Some(snapshot) = &self.state.snapshot else {
             return false;
@@ -124,8 +129,11 @@ impl<L: JournalLog> Writer<'_, L> {
         let len = snapshot.end - snapshot.start;
         let end = self.journal.log.end();
         let is_in_old_file = snapshot.end / file_size < end / file_size;
-        // The three lines match the three reasons above. Queue ends matter only once the start of the log is deleted;
-        // `None` compares below any offset.
+        // One line for each reason:
+        // 1. The changes since the last snapshot are larger than the snapshot.
+        // 2. The snapshot keeps old log files from being deleted, here or at the slaves.
+        // 3. The start of the log is deleted, so a new slave needs the queue ends, but none were written with or after
+        //    the last snapshot (`None` compares below any offset).
         self.state.bytes_since_snapshot > len.max(MIN_CHANGE_BYTES)
             || is_in_old_file && (blocks_retention || end - snapshot.end > len * LOG_PER_SNAPSHOT)
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
@@ -147,7 +155,8 @@ impl<L: JournalLog> Writer<'_, L> {
         &mut self,
         mut pause: impl FnMut(&mut Self),
     ) -> Result<(), Refusal> {
-        // Tables that did not come from the log get their first snapshot without pauses.
+        // The tables were not loaded from the journal, so the log has no snapshot yet. The first one is written without
+        // pauses.
         if self.state.source != TableSource::Log {
             return self.ensure_initial_snapshot();
         }
@@ -155,8 +164,9 @@ impl<L: JournalLog> Writer<'_, L> {
             return Ok(());
         }
         self.write_buffered()?;
-        // Close an open `CopiesFollow` marker, which makes a new master scan for delivered delayed and transactional
-        // messages. A broker that loads the snapshot would not see that earlier marker.
+        // A delayed or transactional message is delivered by copying it to its topic. A `CopiesFollow` marker tells a
+        // future master to scan the log from there for copies that the journal has not recorded. A broker that starts
+        // from this snapshot would miss an earlier marker, so close it now with `CopiesRecorded`.
         if self.state.copies_from.is_some() {
             self.write([Change::CopiesRecorded])?;
         }
@@ -164,13 +174,13 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.snapshot_started_at = Some(started_at);
         let written = self.append_snapshot(RecordKind::SnapshotEnd, |writer| {
             pause(writer);
-            // A demotion during the pause has cleared the field.
+            // This broker became a slave during the pause, which has reset `snapshot_started_at`.
             if writer.state.snapshot_started_at != Some(started_at) {
                 return Err(not_master());
             }
             writer.write_buffered()
         });
-        // Clear the field unless it belongs to a newer snapshot by now.
+        // Reset `snapshot_started_at`, unless a newer snapshot has set it meanwhile.
         self.state
             .snapshot_started_at
             .take_if(|at| *at == started_at);
@@ -191,8 +201,8 @@ impl<L: JournalLog> Writer<'_, L> {
             .ended_transactions
             .forget_below(journal.log.min_half_offset());
         let snapshot_start = self.append_parts(journal.table_items(), &mut between_batches)?;
-        // Read the queue ends only after the first part is appended, so that a log with that part also has every
-        // message beyond these ends.
+        // Read the queue ends only after the first part is appended. Any message that they do not count then lies after
+        // the snapshot's start, so a broker whose log begins there still sees it.
         let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
         self.append(end_kind, snapshot_start, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;
@@ -212,12 +222,16 @@ impl<L: JournalLog> Writer<'_, L> {
             cost += item.iter().map(cost_of).sum::<usize>();
             batch.extend(item);
             if cost >= self.max_queues_per_change() * CHANGES_PER_BATCH {
-                first = first.or(self.pack(RecordKind::SnapshotPart, batch.drain(..), false)?);
+                first = first.or(self.append_changes(
+                    RecordKind::SnapshotPart,
+                    batch.drain(..),
+                    false,
+                )?);
                 cost = 0;
                 between_batches(self)?;
             }
         }
-        Ok(first.or(self.pack(RecordKind::SnapshotPart, batch.into_iter(), false)?))
+        Ok(first.or(self.append_changes(RecordKind::SnapshotPart, batch.into_iter(), false)?))
     }
 }
 

@@ -67,12 +67,12 @@ fn one_of_each() -> Vec<Change> {
 fn master() -> (MemoryLog, Journal<MemoryLog>) {
     let log = MemoryLog::default();
     *log.0.borrow_mut() = MemoryLogState {
-        limit: usize::MAX,
+        max_entries: usize::MAX,
         max_body_len: 200,
         ..MemoryLogState::default()
     };
-    let journal = log.journal();
-    journal.lead(0).unwrap();
+    let journal = log.open_journal();
+    journal.become_master(0).unwrap();
     (log, journal)
 }
 
@@ -123,7 +123,7 @@ fn deployed_filters_are_in_records_and_snapshots_and_a_module_counts_only_whole(
         Change::FilterAttached(attachment.into())
     };
     let (log, master) = master();
-    let slave = log.journal();
+    let slave = log.open_journal();
     let group = "Gone".to_owned();
     let topic = "T".to_owned();
     // A crash has ended the deployment of version 9.
@@ -139,7 +139,7 @@ fn deployed_filters_are_in_records_and_snapshots_and_a_module_counts_only_whole(
         |journal: &Journal<MemoryLog>| journal.tables.deployed.changes(100).collect::<Vec<_>>();
     for _ in 0..2 {
         slave.catch_up().unwrap();
-        for journal in [&master, &slave, &log.journal()] {
+        for journal in [&master, &slave, &log.open_journal()] {
             assert_eq!(has(journal), wanted);
         }
         master.writer().unwrap().snapshot().unwrap();
@@ -165,14 +165,14 @@ proptest! {
 #[test]
 fn a_start_and_a_slave_have_the_masters_tables_with_and_without_a_new_snapshot() {
     let (log, master) = master();
-    let slave = log.journal();
+    let slave = log.open_journal();
     master.writer().unwrap().write(one_of_each()).unwrap();
     master.tables.offsets.commit("G", "T", 3, 40);
     master.writer().unwrap().write_buffered().unwrap();
     slave.catch_up().unwrap();
     assert_eq!(content(&master).len(), 10);
     assert_eq!(
-        [content(&slave), content(&log.journal())],
+        [content(&slave), content(&log.open_journal())],
         [content(&master), content(&master)]
     );
 
@@ -183,9 +183,9 @@ fn a_start_and_a_slave_have_the_masters_tables_with_and_without_a_new_snapshot()
     log.0.borrow_mut().entries[..before]
         .iter_mut()
         .for_each(|entry| entry.content = Content::Corrupt);
-    assert_eq!(content(&log.journal()), content(&master));
+    assert_eq!(content(&log.open_journal()), content(&master));
     assert_eq!(
-        log.deleted_messages(),
+        log.deleted_topics(),
         deleted,
         "a replica that missed a deletion makes up for it"
     );
@@ -199,27 +199,27 @@ fn a_snapshot_without_its_end_does_not_count() {
         .unwrap()
         .write(["A", "B", "C"].map(topic))
         .unwrap();
-    log.0.borrow_mut().limit = log.end() as usize + 3;
+    log.0.borrow_mut().max_entries = log.end() as usize + 3;
     master
         .tables
         .topics
         .set(VERSION, TopicConfig::new("Never written").into());
     assert!(master.writer().unwrap().snapshot().is_err());
-    assert_eq!(log.journal().tables.topics.len(), 3);
+    assert_eq!(log.open_journal().tables.topics.len(), 3);
 }
 
 #[test]
 fn commits_that_could_not_be_written_are_written_later_and_an_idle_master_writes_nothing() {
     let (log, master) = master();
     master.writer().unwrap().ensure_initial_snapshot().unwrap();
-    log.0.borrow_mut().limit = 0;
+    log.0.borrow_mut().max_entries = 0;
     (0..2).for_each(|queue_id| master.tables.offsets.commit("G", "T", queue_id, 1));
     assert!(master.writer().unwrap().write_buffered().is_err());
     master.tables.offsets.commit("G", "T", 1, 2);
-    log.0.borrow_mut().limit = usize::MAX;
+    log.0.borrow_mut().max_entries = usize::MAX;
     master.writer().unwrap().write_buffered().unwrap();
     assert_eq!(
-        log.journal().tables.offsets.queues("G", "T"),
+        log.open_journal().tables.offsets.queues("G", "T"),
         [(0, 1), (1, 2)].into()
     );
     let end = log.end();
@@ -237,7 +237,7 @@ fn nothing_is_applied_after_a_gap_and_nobody_leads_with_it_until_the_next_snapsh
     for cause in [GapCause::Corrupt, GapCause::LaterRelease] {
         let (log, master) = master();
         master.writer().unwrap().write([topic("A")]).unwrap();
-        let slave = log.journal();
+        let slave = log.open_journal();
         master.writer().unwrap().write([topic("B")]).unwrap();
         let at = log.end() - 1;
         let record = log.0.borrow().entries[at as usize].content.clone();
@@ -249,12 +249,12 @@ fn nothing_is_applied_after_a_gap_and_nobody_leads_with_it_until_the_next_snapsh
         master.writer().unwrap().write([topic("C")]).unwrap();
         slave.catch_up().unwrap();
         assert_eq!(slave.tables.topics.len(), 1);
-        for journal in [&slave, &log.journal()] {
+        for journal in [&slave, &log.open_journal()] {
             assert_eq!(
                 journal.gap().map(|gap| (gap.at, gap.cause)),
                 Some((at, cause))
             );
-            assert!(!journal.has_snapshot() && journal.lead(0).is_err());
+            assert!(!journal.has_snapshot() && journal.become_master(0).is_err());
         }
         master.writer().unwrap().snapshot().unwrap();
         slave.catch_up().unwrap();
@@ -317,7 +317,11 @@ fn changes_between_the_batches_of_a_snapshot_count() {
         });
         drop(writer);
         assert!(written.is_ok() && pauses > 3, "seed {seed}");
-        assert_eq!(content(&log.journal()), content(&master), "seed {seed}");
+        assert_eq!(
+            content(&log.open_journal()),
+            content(&master),
+            "seed {seed}"
+        );
     }
 }
 
@@ -328,7 +332,7 @@ fn a_master_that_loses_its_role_during_a_snapshot_does_not_end_it() {
     writer.write(["A", "B", "C"].map(topic)).unwrap();
     let mut end = 0;
     let written = writer.snapshot_with(|writer| {
-        MutexGuard::unlocked(&mut writer.state, || master.follow());
+        MutexGuard::unlocked(&mut writer.state, || master.stop_being_master());
         end = log.end();
     });
     assert!(written.unwrap_err().is_transient());
@@ -350,8 +354,8 @@ fn a_copy_long_after_an_append_of_copies_has_failed_is_found_by_the_next_master(
         .borrow_mut()
         .push(Content::Message("T", 0, Some(Origin::Timed(5))))
         .unwrap();
-    let next = log.journal();
-    next.lead(0).unwrap();
+    let next = log.open_journal();
+    next.become_master(0).unwrap();
     assert!(next.tables.timers.contains(5));
 }
 
@@ -379,15 +383,15 @@ fn the_ends_of_queues_are_offsets_to_a_release_that_does_not_know_them() {
 fn tables_from_elsewhere_replace_those_of_every_replica() {
     let (log, old) = master();
     old.writer().unwrap().write([topic("Old")]).unwrap();
-    let slave = log.journal();
-    let master = log.journal();
+    let slave = log.open_journal();
+    let master = log.open_journal();
     master.replace_tables(|| {
         master.tables.topics.replace(
             VERSION,
             [("New".into(), TopicConfig::new("New").into())].into(),
         )
     });
-    master.lead(0).unwrap();
+    master.become_master(0).unwrap();
     master.writer().unwrap().write([topic("Later")]).unwrap();
     slave.catch_up().unwrap();
     assert_eq!(

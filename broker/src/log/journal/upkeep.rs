@@ -48,7 +48,7 @@ impl<L: JournalLog> Journal<L> {
     pub(crate) fn activity(&self) -> Activity<'_, L> {
         match self.state.try_lock() {
             None => Activity::Busy,
-            Some(state) if state.is_leading => Activity::Leading(Writer {
+            Some(state) if state.is_master => Activity::Leading(Writer {
                 journal: self,
                 state,
             }),
@@ -80,6 +80,6 @@ impl<L: JournalLog> Writer<'_, L> {
 
     /// Whether offset commits or delivery progress are waiting to be written.
     pub(crate) fn has_buffered(&self) -> bool {
-        !self.state.buffered.is_empty() || self.journal.tables.offsets.has_unwritten()
+        !self.state.buffered_progress.is_empty() || self.journal.tables.offsets.has_unwritten()
     }
 }

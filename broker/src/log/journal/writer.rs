@@ -1,6 +1,8 @@
-//! Appends changes of the metadata tables to the journal in the commit log. Most changes are written first and then
-//! applied. Offset commits and the delivery progress of delayed messages, timers and transactions are applied at once,
-//! buffered, and written later in a batch.
+//! Appends changes of the broker's metadata tables to the *journal*: metadata records that lie between the messages in
+//! the commit log. A *snapshot* is a series of such records with the whole content of the tables.
+//!
+//! Most changes are written first and then applied. Offset commits and the delivery progress of delayed messages,
+//! timers and transactions are applied at once, buffered, and written later in a batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +18,7 @@ use super::{Journal, JournalLog, State, TableSource};
 pub(super) struct BufferedProgress {
     /// The next queue offset to deliver, by delay level.
     levels: BTreeMap<i32, i64>,
-    ended: EndedTransactions,
+    ended_transactions: EndedTransactions,
     timers: FinishedTimers,
 }
 
@@ -24,7 +26,7 @@ impl BufferedProgress {
     pub(super) fn apply_and_buffer(&mut self, tables: &Tables, progress: Change) {
         match &progress {
             Change::Delivered { level, next } => _ = self.levels.insert(*level, *next),
-            Change::TransactionsEnded(range) => self.ended.insert(range.clone()),
+            Change::TransactionsEnded(range) => self.ended_transactions.insert(range.clone()),
             Change::TimersDone { blocks, bits } => self.timers.insert(blocks.clone(), *bits),
             other => debug_assert!(false, "{other:?} is no progress"),
         }
@@ -32,7 +34,7 @@ impl BufferedProgress {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.levels.is_empty() && self.ended.is_empty() && self.timers.is_empty()
+        self.levels.is_empty() && self.ended_transactions.is_empty() && self.timers.is_empty()
     }
 
     fn changes(&self) -> Vec<Change> {
@@ -42,7 +44,7 @@ impl BufferedProgress {
             .map(|(&level, &next)| Change::Delivered { level, next });
         levels
             .chain(
-                self.ended
+                self.ended_transactions
                     .ranges()
                     .into_iter()
                     .map(Change::TransactionsEnded),
@@ -79,36 +81,39 @@ impl<L: JournalLog> Writer<'_, L> {
         if changes.peek().is_some() {
             self.ensure_initial_snapshot()?;
         }
-        let before = self.end();
-        match self.pack(RecordKind::Changes, changes, true) {
-            Err(refusal) if self.end() > before => Err(refusal.partly_applied()),
+        let end_before = self.end();
+        match self.append_changes(RecordKind::Changes, changes, true) {
+            Err(refusal) if self.end() > end_before => Err(refusal.partly_applied()),
             written => written.map(drop),
         }
     }
 
-    /// Makes the journal the source of the tables before its first change, by writing a snapshot if they came from
-    /// somewhere else.
+    /// Writes a snapshot if the tables were not loaded from the journal, but for example from the JSON files in
+    /// `config/`. Later changes need that snapshot as their base.
     pub(crate) fn ensure_initial_snapshot(&mut self) -> Result<(), Refusal> {
         if self.state.source != TableSource::Log {
             self.journal.refuse_snapshot_without_room()?;
-            // Keep the lock throughout: a change between the snapshot's parts would begin a snapshot of its own.
+            // The callback runs between the snapshot's parts, and here does not release the lock: another writer would
+            // still find no snapshot, and begin a second one.
             self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
             self.state.gaps.clear();
             self.state.source = TableSource::Log;
             self.state.copies_from = None;
-            self.state.buffered = BufferedProgress::default();
+            self.state.buffered_progress = BufferedProgress::default();
         }
         // The journal now has all that the JSON files in `config/` have, so the next start need not import them.
         self.journal.log.mark_exports_covered()
     }
 
-    /// Call this before appending the copies that deliver or move delayed or transactional messages, and
-    /// `record_progress` afterwards. Writes a `CopiesFollow` marker if needed: after a crash, the next master scans the
-    /// log from there (`copies_from`) to recover the buffered progress.
+    /// Delayed and transactional messages are delivered or moved by appending copies of them to the log. Call this
+    /// before appending such copies, and `record_progress` afterwards.
+    ///
+    /// That progress is only buffered, so a crash can lose it. This writes a `CopiesFollow` marker if needed, from
+    /// whose offset (`copies_from`) the next master scans the log for copies to recover the progress.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
-        // Reuse only a recent marker: a new master scans for copies only near it, and a failed append leaves a marker
-        // without copies.
+        // A recent marker covers these copies too. An old one, as a failed append leaves behind, does not: a new master
+        // scans only the log near the marker.
         let log = &self.journal.log;
         if self
             .state
@@ -118,7 +123,7 @@ impl<L: JournalLog> Writer<'_, L> {
             return Ok(());
         }
         // The new marker moves the start of that scan, so earlier progress has to be written first.
-        if !self.state.buffered.is_empty() {
+        if !self.state.buffered_progress.is_empty() {
             self.write_buffered()?;
         }
         self.write([Change::CopiesFollow])
@@ -128,7 +133,7 @@ impl<L: JournalLog> Writer<'_, L> {
     pub(crate) fn record_progress(&mut self, progress: impl IntoIterator<Item = Change>) {
         for change in progress {
             self.state
-                .buffered
+                .buffered_progress
                 .apply_and_buffer(&self.journal.tables, change);
         }
     }
@@ -137,11 +142,11 @@ impl<L: JournalLog> Writer<'_, L> {
     pub(crate) fn write_buffered(&mut self) -> Result<(), Refusal> {
         let offsets = &self.journal.tables.offsets;
         let max_queues = self.max_queues_per_change();
-        if self.state.buffered.is_empty() && !offsets.has_unwritten() {
+        if self.state.buffered_progress.is_empty() && !offsets.has_unwritten() {
             return Ok(());
         }
         self.ensure_initial_snapshot()?;
-        let mut progress = self.state.buffered.changes();
+        let mut progress = self.state.buffered_progress.changes();
         let has_progress = !progress.is_empty();
         // `CopiesRecorded` cancels the `CopiesFollow` marker: no scan is needed any more.
         progress.extend(has_progress.then_some(Change::CopiesRecorded));
@@ -150,13 +155,15 @@ impl<L: JournalLog> Writer<'_, L> {
             .iter()
             .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, max_queues));
         // Do not apply the changes: the table has these offsets already, or newer ones.
-        if let Err(refusal) = self.pack(RecordKind::Changes, changes.chain(progress), false) {
+        if let Err(refusal) =
+            self.append_changes(RecordKind::Changes, changes.chain(progress), false)
+        {
             offsets.requeue_unwritten(commits);
             return Err(refusal);
         }
         if has_progress {
             self.state.copies_from = None;
-            self.state.buffered = BufferedProgress::default();
+            self.state.buffered_progress = BufferedProgress::default();
         }
         Ok(())
     }
@@ -173,7 +180,7 @@ impl<L: JournalLog> Writer<'_, L> {
 
     /// Appends changes in as few records as possible, and applies them to the tables if `should_apply`. Returns the
     /// offset of the first record, or `None` without changes.
-    pub(super) fn pack(
+    pub(super) fn append_changes(
         &mut self,
         kind: RecordKind,
         changes: impl Iterator<Item = Change>,
@@ -182,7 +189,7 @@ impl<L: JournalLog> Writer<'_, L> {
         let max_len = self.journal.log.max_body_len().saturating_sub(HEADER_LEN);
         let mut bytes = Vec::new();
         let mut to_apply = Vec::new();
-        let mut first = None;
+        let mut first_record_offset = None;
         let mut changes = changes.peekable();
         while let Some(change) = changes.next() {
             let previous_len = bytes.len();
@@ -191,32 +198,32 @@ impl<L: JournalLog> Writer<'_, L> {
             let deletes_topic = matches!(change, Change::TopicDeleted(..));
             if previous_len > 0 && (deletes_topic || bytes.len() > max_len) {
                 // Write the earlier changes. The current change begins the next record.
-                let start = self.append_packed(kind, &bytes[..previous_len], &mut to_apply)?;
-                first.get_or_insert(start);
+                let start = self.append_and_apply(kind, &bytes[..previous_len], &mut to_apply)?;
+                first_record_offset.get_or_insert(start);
                 bytes.drain(..previous_len);
             }
             to_apply.extend(should_apply.then_some(change));
             if deletes_topic || changes.peek().is_none() {
-                let start = self.append_packed(kind, &bytes, &mut to_apply)?;
-                first.get_or_insert(start);
+                let start = self.append_and_apply(kind, &bytes, &mut to_apply)?;
+                first_record_offset.get_or_insert(start);
                 bytes.clear();
             }
         }
-        Ok(first)
+        Ok(first_record_offset)
     }
 
     /// Appends `bytes` as one record, then applies and drains `changes`. Returns the record's offset.
-    fn append_packed(
+    fn append_and_apply(
         &mut self,
         kind: RecordKind,
         bytes: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<i64, Refusal> {
-        let deletes = match changes.first() {
+        let deleted_topic = match changes.first() {
             Some(Change::TopicDeleted(_, topic)) => Some(topic.as_str()),
             _ => None,
         };
-        let record_range = self.append(kind, None, bytes, deletes)?;
+        let record_range = self.append(kind, None, bytes, deleted_topic)?;
         for change in changes.drain(..) {
             let applied =
                 self.journal
@@ -228,26 +235,26 @@ impl<L: JournalLog> Writer<'_, L> {
         Ok(record_range.start)
     }
 
-    /// Appends one record. `ended_snapshot` is the offset of the snapshot that it ends, and `deletes` the topic that it
-    /// deletes, if any.
+    /// Appends one record, and returns its range in the log. If the record completes a snapshot, `ended_snapshot` is
+    /// the offset at which that snapshot starts.
     pub(super) fn append(
         &mut self,
         kind: RecordKind,
         ended_snapshot: Option<i64>,
         changes: &[u8],
-        deletes: Option<&str>,
+        deleted_topic: Option<&str>,
     ) -> Result<Range<i64>, Refusal> {
         // The header points to the newest snapshot and to the previous record; -1 stands for none.
         let start = |range: &Option<Range<i64>>| range.as_ref().map_or(-1, |range| range.start);
         let header = RecordHeader {
             kind,
             snapshot: ended_snapshot.unwrap_or(start(&self.state.snapshot)),
-            previous: start(&self.state.last),
+            previous: start(&self.state.last_record),
         };
         let record_range = self
             .journal
             .log
-            .append(&header.encode_with(changes), deletes)?;
+            .append(&header.encode_with(changes), deleted_topic)?;
         self.state.advance_past(&record_range, &header);
         Ok(record_range)
     }

@@ -99,8 +99,8 @@ pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &Appen
     }
 }
 
-/// Reads a range within one log file, even if it is not confirmed yet. `None` if the log does not have it. May block on
-/// disk I/O.
+/// Reads a range within one log file, even if it is not flushed or replicated yet. `None` if the log does not have it.
+/// May block on disk I/O.
 pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
     let at = PhysicalOffset(range.start);
     let len = (range.end - range.start) as usize;
@@ -126,7 +126,7 @@ pub(crate) fn append_result_of(record: &MessageView) -> AppendResult {
     }
 }
 
-/// Visits the records that the log still has of a range.
+/// Visits the records in a range of log offsets, skipping any part that retention has deleted.
 pub(crate) fn scan(
     store: &Store,
     range: Range<i64>,
@@ -227,8 +227,8 @@ pub(crate) fn delay_target(levels: &DelayLevels, level: i32) -> Option<DelayTarg
     })
 }
 
-/// The message that a client names by its offset in the log. `None` for metadata journal records, padding, and expired
-/// or purged messages. May block on disk I/O.
+/// The message that a client names by its offset in the log. `None` for the broker's own metadata and padding records,
+/// and for expired or purged messages. May block on disk I/O.
 pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, ReadError> {
     let record = store
         .reader()
@@ -245,7 +245,8 @@ pub(crate) fn is_below_low_watermark(store: &Store, message: &MessageView) -> bo
     message.physical_offset() < minimq_store::internal::low_watermark(store, message.topic())
 }
 
-/// Where in the log a message of a queue is, or was before it was archived. May wait for the disk or the archive.
+/// The log offset of the message at a queue offset. For a message that is only in the archive (long-term storage), this
+/// is its former log offset. May block on the disk or the archive.
 pub(crate) fn log_offset(
     store: &Store,
     topic: &str,
@@ -313,7 +314,7 @@ pub(crate) fn original_topic<'m>(properties: Properties<'m>, topic: &'m str) -> 
     properties.get(property::RETRY_TOPIC).unwrap_or(topic)
 }
 
-/// Waits until the log may have room for the append that got this ticket.
+/// Waits until the log may have room again. `ticket` comes from the append that found no room.
 pub(crate) async fn wait_for_room(store: &Store, ticket: RoomTicket) {
     std::future::poll_fn(|cx| {
         if store.log_store().poll_room(ticket, cx.waker()) {

@@ -20,9 +20,9 @@ use minimq_store::Member;
 /// A slave starts to count when its lag is at most the maximum lag divided by this. Confirmations stall until it has
 /// caught up.
 const JOIN_LAG_DIVISOR: u32 = 8;
-/// With elections, a slave that still answers may lag this long, so that one fsync of 2 s changes nothing. Sends time
-/// out after 3 s.
-const MAX_LAG_OF_ONE_SYNC: Duration = Duration::from_millis(2_500);
+/// The lower bound of the lag limit if masters are elected. It is long enough that a single fsync of 2 s does not
+/// remove a responsive slave, and shorter than the producers' send timeout of 3 s.
+const MIN_LAG_LIMIT_WITH_ELECTIONS: Duration = Duration::from_millis(2_500);
 
 /// The inputs of a decision, apart from the slaves' acknowledgements.
 #[derive(Debug, Clone, Copy)]
@@ -50,15 +50,16 @@ pub(crate) struct InSync {
     confirmed: i64,
     /// When this master started with unconfirmed messages; `None` once a slave counts or the wait has expired.
     awaiting_slaves_since: Option<Duration>,
+    /// `None` unless the name servers elect the master.
     committed: Option<CommittedSet>,
     /// When this master began.
     master_since: Duration,
     /// Whether slaves have had enough time to connect to this master.
     is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
-    slow: Vec<i64>,
+    slow_broker_ids: Vec<i64>,
     /// The last time at which too many slaves were lagging for the rest to satisfy `minInSyncReplicas`.
-    common_stall: Option<Duration>,
+    last_common_stall: Option<Duration>,
 }
 
 /// The in-sync set that the name servers have committed.
@@ -91,7 +92,8 @@ struct SlaveProgress {
     last_ack_time: Duration,
     /// When the slave was last caught up.
     last_caught_up: Option<Duration>,
-    /// The master's log end at an earlier time. A slave that reaches it was caught up as of that time.
+    /// A log end of the master, and the time at which it was sampled. A slave that reaches that offset was caught up as
+    /// of that time.
     catch_up_target: (i64, Duration),
     /// Whether the slave was caught up recently.
     keeps_up: bool,
@@ -103,22 +105,22 @@ struct SlaveProgress {
 }
 
 impl SlaveProgress {
-    fn may_take_over(&self, committed: Option<&CommittedSet>) -> bool {
+    fn is_electable(&self, committed: Option<&CommittedSet>) -> bool {
         committed.is_some_and(|committed| committed.has(self.member.broker_id))
     }
 }
 
 impl InSync {
     /// Records that a slave has acknowledged the log up to `end`.
-    pub(crate) fn record_ack(&mut self, member: Member, end: i64, now: &SyncInputs) {
+    pub(crate) fn record_ack(&mut self, member: Member, end: i64, inputs: &SyncInputs) {
         let index = self.slaves.iter().position(|slave| slave.member == member);
         let index = index.unwrap_or_else(|| {
             self.slaves.push(SlaveProgress {
                 member,
                 end,
-                last_ack_time: now.time,
+                last_ack_time: inputs.time,
                 last_caught_up: None,
-                catch_up_target: (now.end, now.time),
+                catch_up_target: (inputs.end, inputs.time),
                 keeps_up: false,
                 is_eligible: false,
                 is_leaving: false,
@@ -127,16 +129,16 @@ impl InSync {
         });
         if let Some(slave) = self.slaves.get_mut(index) {
             slave.end = end;
-            slave.last_ack_time = now.time;
+            slave.last_ack_time = inputs.time;
             if end >= slave.catch_up_target.0 {
                 slave.last_caught_up = slave.last_caught_up.max(Some(slave.catch_up_target.1));
-                slave.catch_up_target = (now.end, now.time);
+                slave.catch_up_target = (inputs.end, inputs.time);
             }
-            if end >= now.end {
-                slave.last_caught_up = Some(now.time);
+            if end >= inputs.end {
+                slave.last_caught_up = Some(inputs.time);
             }
         }
-        self.update(now);
+        self.update(inputs);
     }
 
     /// Marks a slave that is about to stop, so that it is removed without waiting for it to lag.
@@ -161,21 +163,22 @@ impl InSync {
 
     /// Whether confirmations wait for a slave.
     pub(crate) fn counts(&self, member: Member) -> bool {
-        self.counting().any(|slave| slave.member == member)
+        self.counting_slaves().any(|slave| slave.member == member)
     }
 
     /// Called when this broker becomes master.
-    pub(crate) fn begin(&mut self, now: &SyncInputs) {
-        self.master_since = now.time;
+    pub(crate) fn start_as_master(&mut self, inputs: &SyncInputs) {
+        self.master_since = inputs.time;
         self.is_connect_grace_over = false;
     }
 
     /// Sets the confirmed offset of a new master, whose consumers have seen the log up to `high_watermark`.
-    pub(crate) fn resume(&mut self, high_watermark: i64, now: &SyncInputs) {
+    pub(crate) fn resume(&mut self, high_watermark: i64, inputs: &SyncInputs) {
         self.confirmed = high_watermark;
-        // In an elected set, the name servers know which slaves were in sync.
+        // Wait for slaves only without elections. With elections, the committed set already names the slaves to wait
+        // for.
         self.awaiting_slaves_since =
-            (high_watermark < now.end && self.committed.is_none()).then_some(now.time);
+            (high_watermark < inputs.end && self.committed.is_none()).then_some(inputs.time);
     }
 
     /// Applies the in-sync slaves (by `brokerId`) that the name servers have committed, unless `version` is outdated.
@@ -195,7 +198,7 @@ impl InSync {
 
     /// Sets the brokers whose disks the name servers find slow, by `brokerId`.
     pub(crate) fn set_slow(&mut self, slow: Vec<i64>) {
-        self.slow = slow;
+        self.slow_broker_ids = slow;
     }
 
     /// The version of the committed set, and the slaves that this master wants in the next version. `None` without
@@ -239,7 +242,7 @@ impl InSync {
     }
 
     /// The slaves that may become master, by `brokerId`.
-    pub(crate) fn may_take_over(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn electable_slaves(&self) -> impl Iterator<Item = i64> {
         let committed = self.committed.iter();
         committed.flat_map(|committed| {
             committed
@@ -253,79 +256,81 @@ impl InSync {
     /// Whether a slave that may become master has not acknowledged anything yet.
     fn has_missing_slave(&self) -> bool {
         let is_known = |id| self.slaves.iter().any(|slave| slave.member.broker_id == id);
-        self.may_take_over().any(|id| !is_known(id))
+        self.electable_slaves().any(|id| !is_known(id))
     }
 
     /// Updates the set and the confirmed offset for the current time.
-    pub(crate) fn update(&mut self, now: &SyncInputs) {
-        // Without a limit, consumers may have read the whole log. Confirm it before a slave starts to count.
-        if self.confirmed_limit(now.min_in_sync).is_none() {
-            self.confirm(now.end);
+    pub(crate) fn update(&mut self, inputs: &SyncInputs) {
+        // While the master is alone, consumers may read its whole log. Confirm all of it before a slave starts to
+        // count, so that the confirmed offset is never below what they have read.
+        if self.confirmed_limit(inputs.min_in_sync).is_none() {
+            self.confirm(inputs.end);
         }
-        self.is_connect_grace_over = !now.is_within(self.master_since, now.max_lag);
-        self.choose_slaves(now);
-        let is_awaited = |since| self.is_alone() && now.is_within(since, now.max_lag);
+        self.is_connect_grace_over = !inputs.is_within(self.master_since, inputs.max_lag);
+        self.choose_slaves(inputs);
+        let is_awaited = |since| self.is_alone() && inputs.is_within(since, inputs.max_lag);
         self.awaiting_slaves_since = self
             .awaiting_slaves_since
             .filter(|since| is_awaited(*since));
         // Advance to the lowest offset of the counting slaves, unless replicas are too few or a slave is still
         // expected.
-        let has_enough = self.counting().count() + 1 >= now.min_in_sync;
+        let has_enough = self.counting_slaves().count() + 1 >= inputs.min_in_sync;
         if has_enough && self.awaiting_slaves_since.is_none() && !self.has_missing_slave() {
-            let min_acked = self.counting().map(|slave| slave.end).min();
-            self.confirm(min_acked.unwrap_or(now.end));
+            let min_acked = self.counting_slaves().map(|slave| slave.end).min();
+            self.confirm(min_acked.unwrap_or(inputs.end));
         }
     }
 
     /// Decides which slaves keep up, and which belong in the in-sync set.
-    fn choose_slaves(&mut self, now: &SyncInputs) {
+    fn choose_slaves(&mut self, inputs: &SyncInputs) {
         let lags_at_most = |slave: &SlaveProgress, limit| {
             slave
                 .last_caught_up
-                .is_some_and(|then| now.is_within(then, limit))
+                .is_some_and(|then| inputs.is_within(then, limit))
         };
         let is_responsive = |slave: &SlaveProgress| {
-            !slave.is_leaving && now.is_within(slave.last_ack_time, now.max_lag)
+            !slave.is_leaving && inputs.is_within(slave.last_ack_time, inputs.max_lag)
         };
         let committed = self.committed.as_ref();
         let max_lag = match committed {
-            Some(_) => now.max_lag.max(MAX_LAG_OF_ONE_SYNC),
-            None => now.max_lag,
+            Some(_) => inputs.max_lag.max(MIN_LAG_LIMIT_WITH_ELECTIONS),
+            None => inputs.max_lag,
         };
         // Forget silent slaves, unless they may still be elected.
         self.slaves.retain(|slave| {
-            now.is_within(slave.last_ack_time, now.max_lag) || slave.may_take_over(committed)
+            inputs.is_within(slave.last_ack_time, inputs.max_lag) || slave.is_electable(committed)
         });
         for slave in &mut self.slaves {
             // Hysteresis: joining requires a much smaller lag than staying.
             let limit = if slave.keeps_up {
                 max_lag
             } else {
-                now.max_lag / JOIN_LAG_DIVISOR
+                inputs.max_lag / JOIN_LAG_DIVISOR
             };
             slave.keeps_up = is_responsive(slave) && lags_at_most(slave, limit);
         }
 
-        // Detect a common stall: too few slaves are within 80% of the lag limit. If all disks stall, the slaves reach
-        // the limit, and recover, at slightly different times. So responsive members stay in the set until `max_lag`
-        // after the stall.
+        // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
+        // should be removed for that. So record a common stall whenever too few slaves are within 80% of the limit, and
+        // keep responsive members in the set until `max_lag` after it.
         let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, max_lag * 4 / 5);
-        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < now.min_in_sync {
-            self.common_stall = Some(now.time);
+        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
+            self.last_common_stall = Some(inputs.time);
         }
-        let all_stall = self
-            .common_stall
-            .is_some_and(|then| now.is_within(then, now.max_lag));
+        let had_recent_stall = self
+            .last_common_stall
+            .is_some_and(|then| inputs.is_within(then, inputs.max_lag));
 
-        let is_fast =
-            |slave: &SlaveProgress| slave.keeps_up && !self.slow.contains(&slave.member.broker_id);
+        let is_fast = |slave: &SlaveProgress| {
+            slave.keeps_up && !self.slow_broker_ids.contains(&slave.member.broker_id)
+        };
         let fast_count = self.slaves.iter().filter(|slave| is_fast(slave)).count();
         // A slow second copy is better than none, also where `minInSyncReplicas` does not ask for it.
-        let needs_slow = fast_count + 1 < now.min_in_sync.max(2);
+        let needs_slow = fast_count + 1 < inputs.min_in_sync.max(2);
         for slave in &mut self.slaves {
             slave.is_eligible = is_fast(slave)
                 || needs_slow && slave.keeps_up
-                || all_stall && is_responsive(slave) && slave.may_take_over(committed);
+                || had_recent_stall && is_responsive(slave) && slave.is_electable(committed);
         }
     }
 
@@ -334,10 +339,10 @@ impl InSync {
         self.confirmed = self.confirmed.max(end);
     }
 
-    fn counting(&self) -> impl Iterator<Item = &SlaveProgress> {
+    fn counting_slaves(&self) -> impl Iterator<Item = &SlaveProgress> {
         self.slaves
             .iter()
-            .filter(|slave| slave.is_eligible || slave.may_take_over(self.committed.as_ref()))
+            .filter(|slave| slave.is_eligible || slave.is_electable(self.committed.as_ref()))
     }
 
     /// The slaves in sync. With elections, only those in the committed set, since no other slave can take over.
@@ -346,7 +351,7 @@ impl InSync {
         let is_committed = move |slave: &&SlaveProgress| {
             committed.is_none_or(|committed| committed.slaves.contains(&slave.member.broker_id))
         };
-        let in_sync = self.counting().filter(is_committed);
+        let in_sync = self.counting_slaves().filter(is_committed);
         let in_sync = in_sync.filter(|slave| slave.end >= self.confirmed);
         in_sync.map(|slave| slave.member)
     }
@@ -364,11 +369,11 @@ impl InSync {
 
     /// Whether no slave counts.
     pub(crate) fn is_alone(&self) -> bool {
-        self.counting().next().is_none() && !self.has_missing_slave()
+        self.counting_slaves().next().is_none() && !self.has_missing_slave()
     }
 
-    /// The offset up to which sends are complete. 0, which completes none, unless `min_in_sync` brokers and at least
-    /// one slave are in sync.
+    /// The log offset up to which sends count as replicated: the confirmed offset if at least `min_in_sync` brokers,
+    /// including a slave, are in sync. Otherwise 0.
     pub(crate) fn replicated_offset(&self, min_in_sync: usize) -> i64 {
         if self.broker_count() >= min_in_sync.max(2) {
             self.confirmed
@@ -378,7 +383,8 @@ impl InSync {
     }
 }
 
-/// A master relies on a lease for nine tenths of its time, since clocks differ in speed.
+/// The part of its lease from the name servers during which an elected master may act: nine tenths, since clocks differ
+/// in speed.
 pub(crate) fn usable_lease(lease: Duration) -> Duration {
     lease * 9 / 10
 }
@@ -476,7 +482,7 @@ mod tests {
     fn a_slave_that_may_be_elected_counts_until_the_name_servers_have_removed_it() {
         let ids = |all: &[i64]| all.iter().copied().collect::<BTreeSet<_>>();
         let mut set = InSync::default();
-        set.begin(&at(0, 50));
+        set.start_as_master(&at(0, 50));
         set.apply_committed(4, ids(&[1]));
         set.resume(50, &at(0, 50));
         set.update(&at(10, 60));

@@ -1,7 +1,11 @@
 //! A master's view of its connected slaves: their progress, and the sends that wait for replication.
 //!
-//! A send waits for all mini-MQ slaves that are in sync (`in_sync`). Without any, one RocketMQ 4.9.8 slave is enough.
-//! With elections, each acknowledgement also renews a *lease*: a time in which that slave will not become master.
+//! Slaves are mini-MQ brokers, identified by a `Member`, or RocketMQ 4.9.8 brokers. A send waits for all mini-MQ slaves
+//! in the *in-sync set*, which is like Kafka's ISR. If there are none, one RocketMQ slave is enough. Consumers may read
+//! up to the *confirmed* offset, which the in-sync slaves have reached.
+//!
+//! If the name servers elect the master, it proposes changes of the in-sync set, and they commit them. Each
+//! acknowledgement then also renews a *lease*: a time in which that slave will not become master.
 
 mod flow;
 pub(crate) mod in_sync;
@@ -32,7 +36,8 @@ pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.
 const MAX_SLAVES: usize = 64;
-/// Maximum number of remembered addresses. Other slaves can resume only below the log's end at the start.
+/// Maximum number of IP addresses with an `AddressHistory`. A slave without one can resume replication only from
+/// offsets up to `end_at_start`, because nothing shows that it got later data from this master.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
 /// Minimum interval between log messages about the same refused address.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -60,7 +65,7 @@ pub struct Slaves {
 struct State {
     connected: HashMap<SocketAddr, Slave>,
     addresses: HashMap<IpAddr, AddressHistory>,
-    /// Some slave of RocketMQ 4.9.8 has all of the log below this.
+    /// The highest offset that any RocketMQ 4.9.8 slave has acknowledged.
     rocketmq_acknowledged: i64,
     /// Tracks which mini-MQ slaves are in sync, and limits the store's reads and writes accordingly.
     gate: ReplicationGate,
@@ -90,7 +95,7 @@ pub struct Slave {
     pub flow: Flow,
     /// The slave's broker and store ids. `None` for a RocketMQ 4.9.8 slave, which sends none.
     pub member: Option<Member>,
-    /// Whether sends wait for the slave, and it has all that is confirmed.
+    /// Whether the slave is in the in-sync set: sends wait for it, and it has the log up to the confirmed offset.
     pub in_sync: bool,
 }
 
@@ -134,16 +139,16 @@ impl Slaves {
     }
 
     /// Called when this broker becomes master, with its log ending at `end`.
-    pub(crate) fn lead(&self, role: BrokerRole, end: i64) {
+    pub(crate) fn become_master(&self, role: BrokerRole, end: i64) {
         self.set_end_at_start(end);
-        self.state.lock().gate.lead(role);
+        self.state.lock().gate.become_master(role);
     }
 
     /// Called when this broker is no longer master: fails the waiting sends, releases the slaves from their leases, and
     /// forgets them.
     pub(crate) async fn step_down(&self) {
         // Switch to the slave role before the leases end, so that no late acknowledgement confirms anything.
-        self.state.lock().gate.follow();
+        self.state.lock().gate.become_slave();
         self.fail_waiting();
         // Make each connection announce the step-down, and leave a fresh token for the next term. Then wait briefly for
         // the mini-MQ slaves to disconnect.
@@ -169,7 +174,7 @@ impl Slaves {
 
     /// Records that the slave at `peer` is about to stop.
     pub(crate) fn mark_leaving(&self, peer: SocketAddr) {
-        self.change_set(|state| {
+        self.update_in_sync_set(|state| {
             if let Some(member) = state.connected.get(&peer).and_then(|slave| slave.member) {
                 state.gate.in_sync().mark_leaving(member);
             }
@@ -183,16 +188,17 @@ impl Slaves {
         member.is_some_and(|member| state.gate.in_sync().counts(member))
     }
 
-    /// Updates the in-sync set after `change`, and answers the sends that need not wait any longer.
-    fn change_set(&self, change: impl FnOnce(&mut State)) {
+    /// Applies `change`, re-evaluates the in-sync set, and answers the sends that need not wait any longer.
+    fn update_in_sync_set(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
-        let was_waited_for = state.gate.is_waited_for();
+        let sends_waited_for_in_sync_slaves = state.gate.decides_send_completion();
         change(&mut state);
         state.gate.update(None);
         let replicated = state.take_replicated();
         // If the last slave has gone, nothing can complete the remaining sends, so they fail at once.
-        let lost_last_slave =
-            was_waited_for && !state.gate.is_waited_for() && !state.has_rocketmq_slave();
+        let lost_last_slave = sends_waited_for_in_sync_slaves
+            && !state.gate.decides_send_completion()
+            && !state.has_rocketmq_slave();
         drop(state);
         replicated.notify(true);
         if lost_last_slave {
@@ -214,16 +220,17 @@ impl Slaves {
         self.state.lock().gate.in_sync().members().collect()
     }
 
-    /// Adds a slave that copies from `at` on. A RocketMQ 4.9.8 slave already has the log up to `slave_end`.
+    /// Adds a slave to which the log is sent from `start_offset` on. `slave_end` is the log end that the slave has
+    /// reported; it is used only for a RocketMQ 4.9.8 slave.
     pub(crate) fn add(
         &self,
         peer: SocketAddr,
         member: Option<Member>,
         slave_end: i64,
-        at: i64,
+        start_offset: i64,
     ) -> Result<(), AddSlaveError> {
         let slave = Slave {
-            sent: at,
+            sent: start_offset,
             acknowledged: 0,
             flow: Flow::default(),
             member,
@@ -247,7 +254,8 @@ impl Slaves {
         state.connected.insert(peer, slave);
         drop(state);
         if member.is_none() {
-            // A RocketMQ slave's first offset is also an acknowledgement. It grants no lease, so the time is unused.
+            // The offset that a RocketMQ slave first reports is also an acknowledgement. Such a slave grants no lease,
+            // so the time argument (0) is unused.
             self.record_ack(peer, slave_end, 0);
         }
         Ok(())
@@ -260,15 +268,16 @@ impl Slaves {
 
     /// Waits briefly until slaves have the log up to `end`.
     pub(crate) async fn wait_for_catch_up(&self, end: i64) {
-        let lacks = |(_, slave): &(_, Slave)| slave.acknowledged < end;
+        let is_behind = |(_, slave): &(_, Slave)| slave.acknowledged < end;
         let started = Instant::now();
-        while started.elapsed() < DRAIN_TIMEOUT && self.connected().iter().any(lacks) {
+        while started.elapsed() < DRAIN_TIMEOUT && self.connected().iter().any(is_behind) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Runs during shutdown: fails waiting sends while no slave is connected, and all of them after `timeout`. The
-    /// producers' connections are still open then, so they learn that the messages are stored here.
+    /// Runs during shutdown: fails the waiting sends whenever no slave is connected, and in any case after `timeout`.
+    /// This happens before the producers' connections close, so they learn that their messages are stored but not
+    /// replicated.
     pub(crate) async fn fail_sends_during_shutdown(&self, timeout: Duration) -> Infallible {
         let started = Instant::now();
         loop {
@@ -302,7 +311,7 @@ impl Slaves {
         !state.connected.is_empty() || state.addresses.values().any(|known| known.sent > 0)
     }
 
-    /// Why no slave can connect, if so.
+    /// The error with which listening on the replication port has failed, if it has.
     pub fn trouble(&self) -> Option<String> {
         self.listen_error.lock().clone()
     }
@@ -319,14 +328,15 @@ impl Slaves {
             slave.flow.add(bytes, Instant::now());
             slave.sent = end;
         }
-        if let Some(address) = state.address(peer) {
+        if let Some(address) = state.address_history(peer) {
             address.sent = address.sent.max(end);
         }
     }
 
-    /// Records a slave's acknowledgement of the log up to `end`, in answer to the frame sent at `time`. Returns false,
-    /// and ignores it, if that much was never sent to the slave.
-    pub(crate) fn record_ack(&self, peer: SocketAddr, end: i64, time: i64) -> bool {
+    /// Records a slave's acknowledgement of the log up to `end`. `frame_sent_at` is when the master sent the
+    /// acknowledged frame; the slave's lease is renewed from that time. Returns false, and ignores the acknowledgement,
+    /// if that much was never sent to the slave.
+    pub(crate) fn record_ack(&self, peer: SocketAddr, end: i64, frame_sent_at: i64) -> bool {
         let mut state = self.state.lock();
         let slave = state.connected.get_mut(&peer);
         let Some(slave) = slave.filter(|slave| end <= slave.sent) else {
@@ -335,7 +345,7 @@ impl Slaves {
         slave.acknowledged = end;
         match slave.member {
             Some(member) => {
-                state.gate.renew_lease(member, time);
+                state.gate.renew_lease(member, frame_sent_at);
                 state.gate.update(Some((member, end)));
             }
             None => state.rocketmq_acknowledged = state.rocketmq_acknowledged.max(end),
@@ -346,7 +356,8 @@ impl Slaves {
         true
     }
 
-    /// Since when this master lacks a lease, or enough members in sync.
+    /// When this master began to refuse sends for lack of a lease or of enough in-sync replicas. `None` if it is not
+    /// refusing.
     pub(crate) fn refusing_sends_since(&self) -> Option<Instant> {
         self.state.lock().gate.refusing_sends_since
     }
@@ -359,12 +370,12 @@ impl Slaves {
 
     /// Applies the current settings and removes lagging slaves from the in-sync set.
     pub(crate) fn refresh(&self, config: &BrokerConfig) {
-        self.change_set(|state| state.gate.configure(config));
+        self.update_in_sync_set(|state| state.gate.configure(config));
     }
 
     /// Applies the in-sync slaves that the name servers have committed, by `brokerId`.
     pub(crate) fn apply_committed(&self, version: i64, slaves: BTreeSet<i64>) {
-        self.change_set(|state| state.gate.in_sync().apply_committed(version, slaves));
+        self.update_in_sync_set(|state| state.gate.in_sync().apply_committed(version, slaves));
     }
 
     /// Sets the brokers whose disks the name servers find slow, by `brokerId`.
@@ -377,7 +388,7 @@ impl Slaves {
         self.state.lock().gate.is_isolated()
     }
 
-    /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
+    /// The in-sync set to propose to the name servers: `(version of the set to replace, broker ids of the slaves)`.
     pub(crate) fn proposal(&self) -> Option<(i64, BTreeSet<i64>)> {
         self.state.lock().gate.propose()
     }
@@ -392,8 +403,8 @@ impl Slaves {
         self.state.lock().gate.confirmed_limit()
     }
 
-    /// End of what an address was sent since this broker started.
-    pub(crate) fn sent_before(&self, peer: SocketAddr) -> i64 {
+    /// The highest log offset sent to the peer's IP address since this broker started, or 0 if unknown.
+    pub(crate) fn highest_offset_sent_to(&self, peer: SocketAddr) -> i64 {
         let state = self.state.lock();
         state
             .addresses
@@ -404,7 +415,7 @@ impl Slaves {
     /// Whether to log the refusal of this address. Limits such lines to one per `REFUSAL_LOG_INTERVAL`.
     pub(crate) fn should_log_refusal(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
-        let Some(address) = state.address(peer) else {
+        let Some(address) = state.address_history(peer) else {
             return false;
         };
         let should_log = address
@@ -429,15 +440,16 @@ impl Slaves {
         all
     }
 
-    /// Whether a send is to wait for slaves: the in-sync set decides when it is complete, or a RocketMQ 4.9.8 slave is
-    /// less than `max_lag_bytes` behind `end`.
+    /// Whether a send that ends at `end` can wait for replication: either sends wait for the in-sync set, or a RocketMQ
+    /// 4.9.8 slave is less than `max_lag_bytes` behind.
     pub(crate) fn can_replicate(&self, end: i64, max_lag_bytes: i64) -> bool {
         let state = self.state.lock();
-        state.gate.is_waited_for()
+        state.gate.decides_send_completion()
             || state.has_rocketmq_slave() && end - state.rocketmq_acknowledged < max_lag_bytes
     }
 
-    /// Calls `waiter` when slaves have the log up to `end`, or at the deadline.
+    /// Calls `waiter` with `true` once the slaves have the log up to `end`, or with `false` at the deadline or on
+    /// failure.
     pub(crate) fn wait(&self, end: i64, deadline: Instant, waiter: Waiter) {
         let mut state = self.state.lock();
         let is_replicated = state.replicated_offset() >= end;
@@ -445,9 +457,9 @@ impl Slaves {
             drop(state);
             return waiter(is_replicated);
         }
-        let is_first = state.waiting.add(end, deadline, waiter);
+        let has_earliest_deadline = state.waiting.add(end, deadline, waiter);
         drop(state);
-        if is_first {
+        if has_earliest_deadline {
             self.deadline_changed.notify_one();
         }
     }
@@ -478,7 +490,7 @@ impl State {
     }
 
     /// The history of the peer's IP address, created on first use. `None` if the table is full.
-    fn address(&mut self, peer: SocketAddr) -> Option<&mut AddressHistory> {
+    fn address_history(&mut self, peer: SocketAddr) -> Option<&mut AddressHistory> {
         if self.addresses.len() >= MAX_KNOWN_ADDRESSES && !self.addresses.contains_key(&peer.ip()) {
             return None;
         }
@@ -487,7 +499,7 @@ impl State {
 
     /// The offset up to which sends count as replicated.
     fn replicated_offset(&self) -> i64 {
-        if self.gate.is_waited_for() {
+        if self.gate.decides_send_completion() {
             self.gate.replicated_offset()
         } else {
             self.rocketmq_acknowledged
@@ -571,8 +583,11 @@ mod tests {
         slaves.record_sent(peer(1), 70);
         assert!(slaves.remove(peer(1)) && !slaves.remove(peer(1)));
         assert!(slaves.connected().is_empty());
-        assert_eq!(slaves.sent_before(SocketAddr::new(peer(1).ip(), 9)), 70);
-        assert_eq!(slaves.sent_before(peer(2)), 0);
+        assert_eq!(
+            slaves.highest_offset_sent_to(SocketAddr::new(peer(1).ip(), 9)),
+            70
+        );
+        assert_eq!(slaves.highest_offset_sent_to(peer(2)), 0);
     }
 
     #[tokio::test]

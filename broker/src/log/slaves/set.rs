@@ -1,6 +1,8 @@
-//! Applies the in-sync set to the store: hides messages that the in-sync slaves have not confirmed, and refuses sends
-//! while too few brokers are in sync or a lease has expired. (A lease is the time after a slave's acknowledgement in
-//! which that slave will not become master.) Nothing else limits what consumers see, on a master or on a slave.
+//! Applies the in-sync set to the store. A message is *confirmed* once all in-sync slaves have it. Later messages are
+//! hidden from consumers by the log's *dispatch cap*, which is controlled only here, on a master and on a slave.
+//!
+//! Sends are refused while too few brokers are in sync or a lease has expired. A *lease* is the time after a slave's
+//! acknowledgement in which that slave will not become master.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -18,8 +20,8 @@ use super::in_sync::{InSync, SyncInputs, usable_lease};
 /// Longer gaps between updates count as this long: this process was stalled, not its slaves.
 const MAX_TIME_STEP: Duration = Duration::from_secs(1);
 
-/// Whether this master may have lost the end of its log in a power cut, and has to copy it back from its slaves before
-/// it admits them.
+/// Whether this master may have lost the end of its log in a power cut. It must then copy that end back from its slaves
+/// before it lets them replicate.
 pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
     config.restores_from_slaves()
         && store
@@ -74,13 +76,13 @@ impl ReplicationGate {
             ..Self::default()
         };
         gate.configure(config);
-        // The dispatch cap is the log offset beyond which messages are hidden from consumers. Restore it from the saved
-        // high watermark (`shown`): messages that were hidden before the restart are not confirmed yet.
+        // Restore the dispatch cap from the saved high watermark (`shown`): messages that were hidden before the
+        // restart are still unconfirmed.
         store
             .log()
             .set_dispatch_cap(store.log_store().epochs().and_then(|epochs| epochs.shown));
         if !config.is_slave() {
-            gate.lead(config.store.broker_role);
+            gate.become_master(config.store.broker_role);
         }
         gate
     }
@@ -106,28 +108,29 @@ impl ReplicationGate {
         }
     }
 
-    /// Whether consumers see only what is confirmed. In an elected set they do under `ASYNC_MASTER` too: a failover gives the
-    /// offsets of lost messages to new ones, and a consumer that had read the lost ones would skip these.
+    /// Whether consumers see only confirmed messages. With elections, this holds even for an `ASYNC_MASTER`. A failover
+    /// can lose unconfirmed messages and reuse their offsets, so a consumer that had read them would skip the new
+    /// messages at those offsets.
     fn hides_unconfirmed(&self) -> bool {
         self.role
             .is_some_and(|role| role == BrokerRole::SyncMaster || self.uses_elections)
     }
 
     /// Called when this broker becomes master.
-    pub(crate) fn lead(&mut self, role: BrokerRole) {
+    pub(crate) fn become_master(&mut self, role: BrokerRole) {
         self.role = Some(role);
         let Some(store) = self.store.clone() else {
             return;
         };
         let high_watermark = store.log().dispatch_limit().get();
-        let now = self.inputs(&store);
-        self.in_sync.begin(&now);
+        let inputs = self.inputs(&store);
+        self.in_sync.start_as_master(&inputs);
         if self.hides_unconfirmed() {
-            self.in_sync.resume(high_watermark, &now);
+            self.in_sync.resume(high_watermark, &inputs);
         }
         // Keep a limit only if there are unconfirmed messages to hide. `update` sets one when a slave joins.
         self.confirmed_limit = Some(high_watermark)
-            .filter(|high_watermark| self.hides_unconfirmed() && *high_watermark < now.end);
+            .filter(|high_watermark| self.hides_unconfirmed() && *high_watermark < inputs.end);
         if self.confirmed_limit.is_none() {
             // Remove the cap from the time as a slave, which would hide all new messages.
             store.log().set_dispatch_cap(None);
@@ -135,7 +138,7 @@ impl ReplicationGate {
     }
 
     /// Called when this broker becomes a slave. Hidden messages stay hidden until its master confirms them.
-    pub(crate) fn follow(&mut self) {
+    pub(crate) fn become_slave(&mut self) {
         self.role = None;
         self.confirmed_limit = None;
         self.in_sync = InSync::default();
@@ -151,10 +154,11 @@ impl ReplicationGate {
         }
     }
 
-    /// The version of the committed in-sync set, and the slaves that this master wants in it.
+    /// The version of the in-sync set that the name servers have committed, and the ids of the slaves that this master
+    /// proposes for the next version.
     pub(crate) fn propose(&mut self) -> Option<(i64, BTreeSet<i64>)> {
-        // Propose nothing before becoming master. An elected broker that waits for a lease to end has no slaves yet,
-        // and would propose to remove them all.
+        // Propose nothing before becoming master. A newly elected broker first waits for the old master's lease to end.
+        // It has no slaves yet, and would propose to remove them all.
         self.role?;
         self.in_sync.propose(self.min_in_sync())
     }
@@ -168,7 +172,8 @@ impl ReplicationGate {
         }
     }
 
-    /// Updates the in-sync set and the store for the current time. `ack` is a slave's acknowledgement, if one arrived.
+    /// Updates the in-sync set and the store for the current time. `ack` is a slave and the log offset that it has just
+    /// acknowledged, if any.
     pub(crate) fn update(&mut self, ack: Option<(Member, i64)>) {
         let Some(store) = self.store.clone() else {
             return;
@@ -177,12 +182,12 @@ impl ReplicationGate {
         let last_update = self.last_update.replace(Instant::now());
         self.running_time +=
             last_update.map_or(Duration::ZERO, |then| then.elapsed().min(MAX_TIME_STEP));
-        let now = self.inputs(&store);
+        let inputs = self.inputs(&store);
         match ack {
             Some((member, end)) if self.role.is_some() => {
-                self.in_sync.record_ack(member, end, &now)
+                self.in_sync.record_ack(member, end, &inputs)
             }
-            _ => self.in_sync.update(&now),
+            _ => self.in_sync.update(&inputs),
         }
         // Apply the confirmed offset as the limit for consumers.
         let mut limit = self
@@ -202,7 +207,7 @@ impl ReplicationGate {
         }
         if self.role.is_some() {
             // Pass the confirmed offset to the store's checkpoint.
-            minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(now.end));
+            minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(inputs.end));
         }
         // Close or reopen the store for sends when a reason to refuse them appears or disappears.
         let reason = self.refusal_reason();
@@ -220,9 +225,9 @@ impl ReplicationGate {
     /// Why no messages are accepted.
     fn refusal_reason(&self) -> Option<String> {
         let now = boot_time();
-        let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until <= now);
+        let lacks_lease = |id: &i64| self.leases.get(id).is_none_or(|until| *until <= now);
         if self.role.is_some()
-            && let Some(id) = self.in_sync.may_take_over().find(is_silent)
+            && let Some(id) = self.in_sync.electable_slaves().find(lacks_lease)
         {
             return Some(format!(
                 "the broker with brokerId={id} is silent and may have been elected master in the place of this one; this one \
@@ -268,8 +273,9 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether the in-sync set decides when a send is complete. Otherwise only a RocketMQ slave can complete it.
-    pub(crate) fn is_waited_for(&self) -> bool {
+    /// Whether the in-sync set decides when a send is complete. If not, only the acknowledgement of a slave that runs
+    /// Apache RocketMQ can complete it.
+    pub(crate) fn decides_send_completion(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
 
@@ -294,7 +300,8 @@ impl ReplicationGate {
     /// The offset up to which consumers may read; `None`: no limit.
     pub(crate) fn confirmed_limit(&self) -> Option<i64> {
         match (self.role, &self.store) {
-            // A master that has stepped down may still write to a slave, and must not confirm the rest of its log.
+            // A master that has stepped down may still be sending its log, and this offset, to a slave. `None` would
+            // declare the whole log confirmed, so report the current cap.
             (None, Some(store)) => Some(store.log().dispatch_limit().get()),
             _ => self.confirmed_limit,
         }

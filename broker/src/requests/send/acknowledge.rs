@@ -109,7 +109,7 @@ impl PendingAcks {
         broker
             .log
             .when_durable(self.end_offset, self.durability, |log, result| {
-                self.answer(&log.config(), log.for_producer(result))
+                self.answer(&log.config(), log.outcome_for_producer(result))
             });
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
     command.body = Bytes::copy_from_slice(&command.body);
     spawn(async move {
         let _admission = admission;
-        let durability = broker.log.begin_change();
+        let durability = broker.log.capture_durability();
         let config = broker.config.to_arc();
         let region = Some(config.broker.region_id.as_str());
         let trace_on = Some(config.broker.trace_on);

@@ -179,7 +179,7 @@ impl ClientChange<'_> {
             .ok_or_else(UserError::switched_off)?;
         let hash = hash_of(self.request);
         // The name servers make the change durable. This wait is only for the connected slaves to apply it.
-        let durability = log.begin_change().allow_without_slave();
+        let durability = log.capture_durability().allow_without_slave();
         // The closure returns whether it has applied the request.
         let changed = catalog.change_users(|users, member_accounts| {
             // Skip a repeat only if its sender has lost access. Any other repeat is applied, since another set may have
@@ -202,7 +202,7 @@ impl ClientChange<'_> {
         if changed.await? {
             local_users.end_change(hash);
         }
-        Ok(durability.until(log.end()))
+        Ok(durability.for_change_ending_at(log.end()))
     }
 
     fn edit(&self) -> Result<Edit<'_>, UserError> {
