@@ -92,7 +92,7 @@ impl Broker {
     /// The queue to which a delayed or transactional message is delivered now. `chosen` is the queue that it was sent
     /// to, which the topic may no longer have.
     pub fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
-        self.metadata.queue_now(topic, chosen)
+        self.metadata.delivery_queue(topic, chosen)
     }
 }
 

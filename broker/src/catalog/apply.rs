@@ -211,7 +211,7 @@ impl Catalog {
         }
         written?;
         self.metadata
-            .finish_reductions(&mut writer, &batch.retention_reductions)?;
+            .log_and_reduce_retry_topics(&mut writer, &batch.retention_reductions)?;
         drop(writer);
         if batch.sets_log_retention {
             self.log.on_retention_set_by_request();

@@ -85,7 +85,7 @@ impl Catalog {
             let retention_reductions = self.metadata.reductions_by_settings(&requested);
             for change in self
                 .metadata
-                .archive_reductions(&new_config, &retention_reductions)
+                .archive_table_changes(&new_config, &retention_reductions)
             {
                 batch.push(change);
             }

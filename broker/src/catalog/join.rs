@@ -201,7 +201,7 @@ impl Catalog {
             "this set has joined the catalog"
         );
         // Register again: if the set's entry says that it is draining, its routes must become read-only.
-        self.metadata.register_topics_anew()
+        self.metadata.force_topic_registration()
     }
 
     /// Proposes what the catalog lacks about this set: the set's entry, and the placements (queue counts and

@@ -240,7 +240,7 @@ impl Catalog {
             });
         // `AdminsOnly` hides ordinary topics from the routes, so entering or leaving it needs a new registration.
         if (previous_phase == Phase::AdminsOnly) != (catch_up.state().phase == Phase::AdminsOnly)
-            && let Err(refusal) = self.metadata.register_topics_anew()
+            && let Err(refusal) = self.metadata.force_topic_registration()
         {
             tracing::warn!(error = %refusal.remark, "the routes of this set may be outdated");
         }

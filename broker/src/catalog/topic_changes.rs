@@ -191,7 +191,7 @@ impl Catalog {
                     old_hours,
                     new_hours,
                 }
-                .require_right(rights)?;
+                .require_delete_right(rights)?;
             }
         }
         entry.attributes = after.extras.attributes.unwrap_or_default();

@@ -50,9 +50,10 @@ impl Catalog {
             // This retry or dead-letter topic does not exist here yet, but may be auto-created at any time. Validate
             // its attributes now, on a throwaway configuration.
             (None, None) if is_retry_or_dlq_topic(name) => {
-                return self
-                    .metadata
-                    .take_attributes(&mut TopicConfig::new(name).into(), entry.attributes);
+                return self.metadata.set_supported_attributes(
+                    &mut TopicConfig::new(name).into(),
+                    entry.attributes,
+                );
             }
             (None, None) => return Ok(()),
         };
@@ -62,7 +63,9 @@ impl Catalog {
         // Each step applies as much as it can. Their errors are returned only after the topic is written.
         let placement_result =
             self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
-        let attributes_result = self.metadata.take_attributes(&mut topic, entry.attributes);
+        let attributes_result = self
+            .metadata
+            .set_supported_attributes(&mut topic, entry.attributes);
         if existing.as_ref() != Some(&topic) {
             self.write_topic(existing.as_ref(), topic, batch)?;
         }
@@ -148,14 +151,14 @@ impl Catalog {
         if existing.and_then(topic_retention_hours) != topic_retention_hours(&topic) {
             if let Some(change) = self
                 .metadata
-                .archive_change(&topic)
+                .plan_archive_table_change(&topic)
                 .map_err(Refusal::error)?
             {
                 batch.push(change);
             }
             batch
                 .retention_reductions
-                .extend(self.metadata.reduction_by_attribute(&topic));
+                .extend(self.metadata.retention_reduction_of(&topic));
         }
         let Placement { read, write, perm } = Placement::of(&topic);
         let action = if existing.is_none() {

@@ -455,7 +455,7 @@ impl Replication {
         let _ = in_thread(move || {
             replication
                 .metadata
-                .register_topics_anew()
+                .force_topic_registration()
                 .and(replication.maintain_journal())
         })
         .await;

@@ -1,4 +1,8 @@
 //! Creates, changes and deletes consumer groups on request.
+//!
+//! Changes are written to the journal, the metadata records in the commit log, which also updates the broker's tables.
+//! Methods return a `PendingChange`, with which the caller waits until the journal is durable up to the end of the
+//! write.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -27,42 +31,47 @@ impl Metadata {
         let mut writer = self.log.writer()?;
         // The request's attributes are edits (`+key`, `-key`). Apply them to the stored attributes.
         for group in &mut groups {
-            let before = self
+            let stored_attributes = self
                 .groups
                 .entry(&group.group_name)
                 .and_then(|known| known.extras.attributes);
             let changes = group.extras.attributes.take().unwrap_or_default();
-            group.extras.attributes = Owner::Group.apply_changes(before, &changes)?;
+            group.extras.attributes = Owner::Group.apply_changes(stored_attributes, &changes)?;
         }
         self.check_new_groups(&groups)?;
         let now_ms = self.clock.now_ms();
         let mut groups_version = self.groups.version();
         let mut topics_version = self.topics.version();
-        let mut topics: Vec<TopicConfig> = groups
+        let mut retry_topics: Vec<TopicConfig> = groups
             .iter()
             .filter_map(|group| self.expanded_retry_topic(group))
             .collect();
-        // If a list names a group twice, its retry topic keeps the higher number of queues.
-        topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
-        let changes_topic = !topics.is_empty();
+        // If the request names a group twice, the last change of its retry topic wins. Sort, so that this is the one
+        // with the most queues.
+        retry_topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
+        let changes_retry_topic = !retry_topics.is_empty();
         let group_changes = groups.iter().map(|group| {
             groups_version = groups_version.next(now_ms);
             Change::Group(groups_version, group.clone())
         });
-        let topic_changes = topics.into_iter().map(|topic| {
+        let topic_changes = retry_topics.into_iter().map(|topic| {
             topics_version = topics_version.next(now_ms);
             Change::Topic(topics_version, self.topics.with_current_extras(topic))
         });
-        // A long list spans several journal records, so a failed write may still have changed some topics.
+        // Register with the name servers even if the write fails: a long list spans several journal records, so some
+        // topics may have changed.
         let written = writer.write(group_changes.chain(topic_changes));
-        if changes_topic {
+        if changes_retry_topic {
             self.registration.changed();
         }
         written?;
         for group in &groups {
             tracing::info!(group = group.group_name, "consumer group set");
         }
-        Ok((durability.for_change_ending_at(writer.end()), changes_topic))
+        Ok((
+            durability.for_change_ending_at(writer.end()),
+            changes_retry_topic,
+        ))
     }
 
     /// Validates the names of the groups that do not exist yet, and checks them against `maxGroups`.
@@ -76,7 +85,7 @@ impl Metadata {
         self.check_room_for_groups(added.len())
     }
 
-    /// Adds a group with the settings that another broker set has for it, unless it exists by now.
+    /// Adds a group with the settings that it has on the broker named `from`. Does nothing if the group exists here.
     pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
         check_group(&group)?;
         let attributes = group.extras.attributes.take().unwrap_or_default();
@@ -91,8 +100,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The group's retry topic with as many queues as the group's setting says, if it exists and has fewer. Queues are never removed,
-    /// because they may contain messages.
+    /// If the group's retry topic exists with fewer than `retry_queue_nums` queues, returns its configuration raised to
+    /// that number. Queues are never removed, because they may contain messages.
     pub(crate) fn expanded_retry_topic(
         &self,
         group: &SubscriptionGroupConfig,
@@ -112,7 +121,8 @@ impl Metadata {
         group: &str,
         removes_offsets: bool,
     ) -> Result<PendingChange, Refusal> {
-        // A name that has offsets can be deleted even if it is too long.
+        // Check the name's length only if the group has no offsets, so that offsets stored under an overlong name can
+        // still be deleted.
         if self.log.tables().offsets.topics_of(group).is_empty() {
             self.check_group_length(group)?;
         }
@@ -122,13 +132,13 @@ impl Metadata {
         self.group_deleted_ms
             .store(self.clock.now_ms(), Ordering::SeqCst);
         let existed = self.groups.contains(group);
-        let settings = existed.then(|| Change::GroupDeleted(version, group.to_owned()));
+        let delete_settings = existed.then(|| Change::GroupDeleted(version, group.to_owned()));
 
-        let offsets = removes_offsets.then(|| Change::OffsetsDeleted {
+        let delete_offsets = removes_offsets.then(|| Change::OffsetsDeleted {
             group: group.to_owned(),
             topic: None,
         });
-        writer.write(settings.into_iter().chain(offsets))?;
+        writer.write(delete_settings.into_iter().chain(delete_offsets))?;
         if existed {
             tracing::info!(group, "consumer group deleted");
         }

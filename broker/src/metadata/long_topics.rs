@@ -1,6 +1,8 @@
-//! Topics whose retention (`reserve.time`) is longer than that of the commit log, and which therefore need the archive
-//! (tiered storage). A replicated table lists these topics with their retention in hours, so that master and slaves
-//! keep their log files until the messages are archived.
+//! Handles topics that must be kept longer than the commit log is, and therefore need the archive (tiered storage). A
+//! topic's retention is its attribute `reserve.time`, and the log's is `fileReservedTime`, both in hours.
+//!
+//! The replicated *archive table* records the retention of these topics, so that master and slaves keep their log files
+//! until the messages are archived.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
@@ -14,7 +16,10 @@ use super::Metadata;
 impl Metadata {
     /// For a request that sets or removes a topic's `reserve.time`: validates it, and returns the update of the archive
     /// table, if one is needed.
-    pub(crate) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
+    pub(crate) fn plan_archive_table_change(
+        &self,
+        topic: &FullTopic,
+    ) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
         let hours = self.log.tables().configured_retention_hours(&config, topic);
@@ -40,12 +45,17 @@ impl Metadata {
         })
     }
 
-    /// Raises the archive retention of a retry topic to that of `origin`, the topic of a message being retried. This is
-    /// done for each retry, because the group may have no offset that links it to `origin`.
-    pub(crate) fn keep_retries_of(&self, origin: &str, retry_topic: &str) -> Result<(), Refusal> {
+    /// Raises the archive retention of a retry topic to that of `original_topic`, so that a retry does not expire
+    /// before its original would. Called for each retry, because the topics that a group consumes cannot always be
+    /// derived from its committed offsets.
+    pub(crate) fn extend_retry_retention(
+        &self,
+        original_topic: &str,
+        retry_topic: &str,
+    ) -> Result<(), Refusal> {
         let tables = self.log.tables();
-        let change = || {
-            let hours = tables.recorded_retention_hours(origin);
+        let needed_change = || {
+            let hours = tables.recorded_retention_hours(original_topic);
             // A retry topic with a `reserve.time` of its own keeps that time.
             let must_raise = hours > tables.recorded_retention_hours(retry_topic)
                 && topic_retention_hours(&self.topics.entry(retry_topic)?).is_none();
@@ -54,10 +64,11 @@ impl Metadata {
                 edit: ArchiveEdit::RetentionHours(hours),
             })
         };
-        // Check without the journal's lock first, and again under it.
-        if change().is_some() {
+        // Usually nothing changes, so check before taking the metadata writer's lock. Under the lock, compute the
+        // change again.
+        if needed_change().is_some() {
             let mut writer = self.log.writer()?;
-            writer.write(change())?;
+            writer.write(needed_change())?;
         }
         Ok(())
     }
@@ -79,6 +90,7 @@ impl Metadata {
         changed.check_archive_keys()
     }
 
+    /// Refuses a `reserve.time` longer than the commit log's retention if this broker has no archive.
     pub(crate) fn check_reserve_time(
         &self,
         config: &BrokerConfig,

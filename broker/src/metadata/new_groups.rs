@@ -1,4 +1,5 @@
-//! Creates consumer groups when a consumer first uses them.
+//! Creates consumer groups automatically when a consumer first uses them, within the limits on their names and number.
+//! A new group is persisted through the writer of the broker's metadata log, which is also the lock on the metadata.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::state::Change;
 use super::Metadata;
 
 impl Metadata {
-    /// Returns the group, creating it with default settings if that is allowed. After `None`, `Metadata::no_group`
-    /// builds the refusal.
+    /// Returns the group, creating it with default settings if that is allowed. Returns `None` if it does not exist and
+    /// may not be created.
     pub(crate) fn group_or_create(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
         if let Some(known) = self.groups.get(group) {
             return Some(known);
@@ -31,14 +32,14 @@ impl Metadata {
         let Ok(mut writer) = self.log.writer() else {
             return Some(created);
         };
-        // Check again under the journal's lock: another request may have created the group.
+        // Check again under the lock: another request may have created the group.
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
         match self.add_group(&mut writer, (*created).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
-            // A refusal without a kind rejects the group itself, as for `maxGroups`. One with a kind only means that
-            // the broker cannot write now.
+            // `kind` is set if the broker's state keeps it from writing, in which case the group is used without being
+            // persisted. Without a `kind`, the group itself is refused, for example because of `maxGroups`.
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
         }
@@ -85,9 +86,9 @@ impl Metadata {
         self.config.get().broker.auto_create_subscription_group || name::is_system_group(group)
     }
 
-    /// The refusal for a group for which [`Metadata::group_or_create`] returned `None`. Its remark is `missing`, unless
-    /// the cause is an invalid name or `maxGroups`.
-    pub(crate) fn no_group(&self, group: &str, missing: String) -> Refusal {
+    /// The refusal for a group for which [`Metadata::group_or_create`] returned `None`. Its text is `default_remark`,
+    /// unless the cause is an invalid name or `maxGroups`.
+    pub(crate) fn no_group(&self, group: &str, default_remark: String) -> Refusal {
         if let Err(why) = check_new_name(group) {
             return Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why);
         }
@@ -95,7 +96,7 @@ impl Metadata {
         let remark = if self.may_auto_create_group(group) && self.groups.len() >= limit {
             group_limit_remark(limit)
         } else {
-            missing
+            default_remark
         };
         Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, remark)
     }

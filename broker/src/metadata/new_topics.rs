@@ -1,5 +1,6 @@
-//! Topics that are created on first use: by a send, for a group's retries, for dead letters (`TopicConfigManager` of
-//! RocketMQ 4.9.8).
+//! Creates topics on first use: by a send, for a group's retries, or for dead letters (`TopicConfigManager` of RocketMQ
+//! 4.9.8). *Unit mode* is a RocketMQ client option for deployments that are partitioned into "units"; here it only sets
+//! a flag on the new topic.
 
 use std::sync::Arc;
 
@@ -15,9 +16,9 @@ use crate::state::{Change, MAX_QUEUES};
 
 use super::Metadata;
 
-/// Bit of `topicSysFlag`: a unit topic.
+/// Bit of `topicSysFlag`: the topic was created by a producer in unit mode.
 const UNIT: i32 = 1;
-/// Bit of `topicSysFlag`: has a unit subscription.
+/// Bit of `topicSysFlag`: the retry topic of a consumer in unit mode.
 const UNIT_SUBSCRIPTION: i32 = 2;
 
 /// The fields of a send request from which its topic is created if it does not exist.
@@ -25,11 +26,11 @@ const UNIT_SUBSCRIPTION: i32 = 2;
 pub struct Wanted<'a> {
     /// The topic.
     pub topic: &'a str,
-    /// Template, normally `TBW102`.
+    /// The topic whose settings the new one inherits, normally `TBW102`.
     pub default_topic: &'a str,
     /// The requested number of queues.
     pub queues: i32,
-    /// Unit mode.
+    /// Whether the client is in unit mode.
     pub unit_mode: bool,
 }
 
@@ -64,9 +65,9 @@ impl Metadata {
     fn topic_from_template(&self, requested: Wanted<'_>) -> Option<TopicConfig> {
         let config = self.config.get();
         let template = self.topics.get(requested.default_topic)?;
-        let switched_off = requested.default_topic == name::AUTO_CREATE_TOPIC
+        let is_auto_create_disabled = requested.default_topic == name::AUTO_CREATE_TOPIC
             && !config.broker.auto_create_topic_enable;
-        if switched_off || !perm::is_inherited(template.perm) {
+        if is_auto_create_disabled || !perm::is_inherited(template.perm) {
             return None;
         }
         let queues = requested.queues.min(template.write_queue_nums).max(0);
@@ -114,18 +115,19 @@ impl Metadata {
         if let Some(known) = self.topics.get(&topic.topic_name) {
             return Ok(known);
         }
-        let listed = self.apply_catalog_entry(topic.into())?;
+        let full_topic = self.apply_catalog_entry(topic.into())?;
         self.check_room_for_topics(1)?;
         let version = self.topics.version().next(self.clock.now_ms());
-        let topic = listed.base.clone();
-        writer.write([Change::Topic(version, listed)])?;
+        let topic = full_topic.base.clone();
+        writer.write([Change::Topic(version, full_topic)])?;
         self.registration.topic_changed(&topic);
         tracing::info!(topic = %topic.topic_name, queues = topic.write_queue_nums, "topic created");
         Ok(topic)
     }
 
-    /// Applies the catalog (the cluster-wide metadata) to a topic that is being auto-created. If the catalog lists the
-    /// topic, creation is refused, except for a retry or dead-letter topic, which gets the catalog's attributes.
+    /// Checks a topic that is being auto-created against the catalog, the cluster-wide metadata. The catalog decides
+    /// which brokers have the topics that it lists, so creating one of those here is refused. The exception is a retry
+    /// or dead-letter topic, which is created with the catalog's attributes.
     fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
@@ -139,13 +141,15 @@ impl Metadata {
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
-        // Attributes that this broker cannot apply are skipped here. They leave the catalog entry reported as pending.
-        let _ = self.take_attributes(&mut topic, entry.attributes);
+        // Copy the attributes that this broker supports. An error about the others can be ignored here: the catalog
+        // entry is then reported as not yet applied.
+        let _ = self.set_supported_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }
 
-    /// Makes name servers read all topics again, although none has changed.
-    pub(crate) fn register_topics_anew(&self) -> Result<(), Refusal> {
+    /// Increases the version of the topic table, so that name servers take all topics from the next registration
+    /// although none has changed.
+    pub(crate) fn force_topic_registration(&self) -> Result<(), Refusal> {
         let written = self.log.journal.writer().and_then(|mut writer| {
             writer.write([Change::TopicsVersion(
                 self.topics.version().next(self.clock.now_ms()),

@@ -18,7 +18,7 @@ impl Metadata {
 
     /// The queue of a message that was delayed or part of a transaction: the one chosen when it was sent or, if the topic
     /// no longer has that queue, another.
-    pub(crate) fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
+    pub(crate) fn delivery_queue(&self, topic: &str, chosen: i32) -> i32 {
         let known = self.topics.get(topic);
         known.map_or(chosen, |topic| readable_queue(&topic, chosen))
     }
@@ -26,7 +26,7 @@ impl Metadata {
     /// Recreates the missing destination topic of a delayed or half message that was stored by a former master without
     /// a metadata journal. Slaves copy such a master's topics only periodically, so the topic may have been lost in the
     /// failover. Consumers would then not find the message.
-    pub(crate) fn keep_topic_of_lost_master(
+    pub(crate) fn recreate_topic_lost_in_failover(
         &self,
         waiting: &MessageView,
         topic: &str,

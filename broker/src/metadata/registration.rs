@@ -23,17 +23,17 @@ const MAX_INCREMENTAL_CHANGES: usize = 64;
 pub struct Registration {
     pub(crate) changed: Notify,
     pub(crate) recent: Mutex<RecentChanges>,
-    /// Number of the last change that the name servers know.
+    /// The count of changes up to which the name servers are informed.
     pub(crate) registered: OrderedWatch<u64>,
     /// For each name server, why the last registration failed; `None` if it succeeded.
-    refusals: Mutex<HashMap<String, Option<String>>>,
+    last_errors: Mutex<HashMap<String, Option<String>>>,
 }
 
 /// The last changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecentChanges {
-    /// Changes so far.
-    pub(crate) changes: u64,
+    /// The number of changes since startup.
+    pub(crate) total_count: u64,
     /// The topic of each recent change. Cleared by any change that does not concern exactly one topic.
     topics: VecDeque<Arc<TopicConfig>>,
 }
@@ -47,7 +47,7 @@ impl RecentChanges {
 }
 
 impl Registration {
-    /// Topics or filter servers have changed: the name servers are called soon.
+    /// Records a change of topics or filter servers that needs a full registration, and wakes the background task.
     pub fn changed(&self) {
         self.add(None);
     }
@@ -59,7 +59,7 @@ impl Registration {
 
     fn add(&self, topic: Option<Arc<TopicConfig>>) {
         let mut recent = self.recent.lock();
-        recent.changes += 1;
+        recent.total_count += 1;
         match topic {
             Some(topic) => recent.topics.push_back(topic),
             None => recent.topics.clear(),
@@ -71,12 +71,12 @@ impl Registration {
     }
 
     pub(crate) fn record_result(&self, server: &str, refusal: Option<String>) {
-        self.refusals.lock().insert(server.to_owned(), refusal);
+        self.last_errors.lock().insert(server.to_owned(), refusal);
     }
 
     /// Why this broker is registered with none of `servers`. `None` if any has accepted it, or the list is empty.
     pub(crate) fn problem(&self, servers: &[String]) -> Option<String> {
-        let refusals = self.refusals.lock();
+        let refusals = self.last_errors.lock();
         let why = |server: &String| match refusals.get(server) {
             Some(refusal) => Some(format!("{server}: {}", refusal.as_ref()?)),
             None => Some(format!("{server}: it has not answered yet")),
@@ -98,8 +98,9 @@ impl Registration {
             .await;
     }
 
-    /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a topic finds it in
-    /// the next route, as with 4.9.8, which registers before it answers.
+    /// Waits up to `REGISTRATION_WAIT` until the reachable name servers know all changes so far. A client that has
+    /// created a topic then finds it in its next route query, as with RocketMQ 4.9.8, which registers before it
+    /// answers.
     pub(crate) async fn wait_briefly(&self, stopping: &CancellationToken) {
         self.wait_with_timeout(REGISTRATION_WAIT, stopping).await;
     }
@@ -112,7 +113,7 @@ impl Registration {
 
     /// How many changes there were so far.
     pub fn changes(&self) -> u64 {
-        self.recent.lock().changes
+        self.recent.lock().total_count
     }
 }
 

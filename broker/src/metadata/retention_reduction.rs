@@ -1,7 +1,9 @@
-//! Handles requests that reduce the retention of topics, through the topic attribute `reserve.time` or through broker
-//! settings. A reduction removes messages, so changing the attribute needs the same right as a purge. Broker settings
-//! need an admin anyway. The archive table, which lists the topics that outlive the commit log and their retention, is
-//! updated to match.
+//! Handles requests that shorten the retention of topics, through the topic attribute `reserve.time` or through broker
+//! settings. A reduction removes messages, so making one through the attribute needs the right to delete the topic.
+//! Broker settings need an admin anyway.
+//!
+//! Topics with a longer retention than the commit log's (`fileReservedTime`) are kept in an archive. The *archive
+//! table* is the metadata table that records their retention, and each reduction is applied to it too.
 //!
 //! A topic's "configured" retention follows from its attributes and the broker's settings. Its "recorded" retention is
 //! that in the archive table. Its "effective" retention is the longer of the two.
@@ -29,7 +31,7 @@ pub(crate) struct RetentionReduction {
 }
 
 impl RetentionReduction {
-    pub(crate) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
+    pub(crate) fn require_delete_right(&self, rights: &Rights) -> Result<(), Refusal> {
         let Self {
             topic,
             old_hours,
@@ -71,7 +73,7 @@ impl Metadata {
     }
 
     /// The reduction, if any, that a change of `reserve.time` causes. `topic` already has the new attribute.
-    pub(crate) fn reduction_by_attribute(&self, topic: &FullTopic) -> Option<RetentionReduction> {
+    pub(crate) fn retention_reduction_of(&self, topic: &FullTopic) -> Option<RetentionReduction> {
         let hours = self
             .log
             .tables()
@@ -86,24 +88,24 @@ impl Metadata {
         settings: &PropertiesFile,
     ) -> Vec<RetentionReduction> {
         let mut config = BrokerConfig::clone(&self.config.to_arc());
-        // Applies the request's value of `key` to the copy. Returns whether the request has a valid value for it.
-        let mut set = |key: &str| {
+        // Applies the request's value of `key` to `config`. Returns whether the request has a valid value for it.
+        let mut apply_setting = |key: &str| {
             let entries = settings.entries().filter(|entry| entry.key.trim() == key);
             entries
                 .last()
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
-        let sets_log_retention = set("fileReservedTime");
-        // Only a positive value on a master shortens the retention of dead letters. An unchanged value counts too: the
-        // archive table may still have a higher value from an earlier run or master.
-        let sets_dlq_retention = set("deadLetterReserveTime")
+        let sets_log_retention = apply_setting("fileReservedTime");
+        // Only a positive value on a master can shorten the retention of dead letters. It may do so even if it equals
+        // the current setting, because the archive table may still have a higher value from an earlier run or master.
+        let sets_dlq_retention = apply_setting("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
         if !sets_log_retention && !sets_dlq_retention {
             return Vec::new();
         }
         let tables = self.log.tables();
-        let reduction = |(topic, entry): (String, FullTopic)| {
+        let reduction_of = |(topic, entry): (String, FullTopic)| {
             // Skip system topics.
             self.check_name(&topic).ok()?;
             // `deadLetterReserveTime` lowers even the recorded retention of dead-letter topics without their own
@@ -124,11 +126,12 @@ impl Metadata {
             .entries()
             .1
             .into_iter()
-            .filter_map(reduction)
+            .filter_map(reduction_of)
             .collect()
     }
 
-    /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table.
+    /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table. Also
+    /// returns a handle for waiting until that write is durable.
     pub(crate) fn update_with_reductions<T>(
         &self,
         reductions: &[RetentionReduction],
@@ -140,12 +143,13 @@ impl Metadata {
         {
             return Ok((update()?, PendingChange::NONE));
         }
+        // The write must be fsynced before the request is answered.
         let durability = self.log.capture_durability().with_forced_fsync();
-        // Take the writer first, so that a master that cannot change the archive table does not change the settings
-        // either.
+        // Acquire the metadata writer before `update` runs. If that fails, neither the settings nor the archive table
+        // change.
         let mut writer = self.log.writer()?;
         let updated = update()?;
-        writer.write(self.archive_reductions(&self.config.to_arc(), reductions))?;
+        writer.write(self.archive_table_changes(&self.config.to_arc(), reductions))?;
         Ok((updated, durability.for_change_ending_at(writer.end())))
     }
 
@@ -154,7 +158,7 @@ impl Metadata {
     }
 
     /// The changes that apply the reductions to the archive table.
-    pub(crate) fn archive_reductions(
+    pub(crate) fn archive_table_changes(
         &self,
         config: &BrokerConfig,
         reductions: &[RetentionReduction],
@@ -169,7 +173,7 @@ impl Metadata {
     }
 
     /// Logs the reductions and extends them to retry topics. Call it after the topics have their new retention.
-    pub(crate) fn finish_reductions(
+    pub(crate) fn log_and_reduce_retry_topics(
         &self,
         writer: &mut Writer<'_, StoreLog>,
         reductions: &[RetentionReduction],
@@ -186,7 +190,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// The changes for the retry topics that had inherited their retention from the reduced topic.
+    /// The archive table changes for the retry topics of the reduced topic's consumer groups. A retry topic inherits
+    /// its retention, so one that has the reduced topic's old value is recomputed.
     fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();
@@ -194,14 +199,14 @@ impl Metadata {
         groups
             .iter()
             .filter_map(|group| self.topics.entry(&name::retry_topic(group)))
-            .filter(|retries| {
-                tables.recorded_retention_hours(&retries.topic_name) == reduction.old_hours
+            .filter(|retry_topic| {
+                tables.recorded_retention_hours(&retry_topic.topic_name) == reduction.old_hours
             })
-            .filter_map(|retries| {
+            .filter_map(|retry_topic| {
                 self.archive_retention_change(
                     &config,
-                    &retries.topic_name,
-                    tables.configured_retention_hours(&config, &retries),
+                    &retry_topic.topic_name,
+                    tables.configured_retention_hours(&config, &retry_topic),
                 )
             })
             .collect()

@@ -1,4 +1,10 @@
-//! Creates, changes and deletes topics on request.
+//! Creates, changes and deletes a broker's topics for admin requests.
+//!
+//! Changes are written to the journal, the broker's metadata records in the commit log. Its writer is also the lock on
+//! the metadata. Each operation returns a `PendingChange`, with which the caller waits until the write is durable; it
+//! is fsynced even with `ASYNC_FLUSH`. `registration` then announces the change to the name servers.
+//!
+//! A topic's attributes are its optional key-value settings, such as the retention time `reserve.time`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,12 +26,15 @@ impl Metadata {
     pub(crate) fn check_name(&self, topic: &str) -> Result<(), Refusal> {
         name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
         let config = self.config.get();
-        let keys = &config.broker;
-        let is_reserved = [&keys.broker_cluster_name, &keys.broker_name]
-            .into_iter()
-            .any(|reserved| reserved == topic)
-            || topic == name::reply_topic(&keys.broker_cluster_name)
-            || (keys.trace_topic_enable && topic == keys.msg_trace_topic_name);
+        let broker_config = &config.broker;
+        let is_reserved = [
+            &broker_config.broker_cluster_name,
+            &broker_config.broker_name,
+        ]
+        .into_iter()
+        .any(|reserved| reserved == topic)
+            || topic == name::reply_topic(&broker_config.broker_cluster_name)
+            || (broker_config.trace_topic_enable && topic == broker_config.msg_trace_topic_name);
         if is_reserved || name::is_system_topic(topic) {
             return Err(Refusal::error(name::system_topic_remark(topic)));
         }
@@ -64,9 +73,9 @@ impl Metadata {
         Ok(())
     }
 
-    /// Replaces a topic's attributes with those of `requested` that this broker supports. If any is left out, the error
-    /// names one.
-    pub(crate) fn take_attributes(
+    /// Replaces a topic's attributes with those of `requested` that this broker supports. If it had to leave any out,
+    /// it still sets the others, and returns an error that names one of those left out.
+    pub(crate) fn set_supported_attributes(
         &self,
         topic: &mut FullTopic,
         requested: Attributes,
@@ -98,7 +107,7 @@ impl Metadata {
         // Holding the journal writer keeps other requests from changing the attributes between the read and the write.
         let mut writer = self.log.writer()?;
         // Apply the attribute edits. A shorter retention removes messages, and so needs the right to delete the topic.
-        let mut reductions = Vec::new();
+        let mut retention_reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
             let known = self
@@ -109,11 +118,15 @@ impl Metadata {
             topic.extras = known.unwrap_or_default();
             change_attributes(topic, &changes)?;
             if changes_retention(&changes) {
-                if let Some(reduction) = self.reduction_by_attribute(topic) {
-                    reduction.require_right(rights)?;
-                    reductions.push(reduction);
+                if let Some(reduction) = self.retention_reduction_of(topic) {
+                    reduction.require_delete_right(rights)?;
+                    retention_reductions.push(reduction);
                 }
-                archive_changes.extend(self.archive_change(topic).map_err(Refusal::error)?);
+                // A retention longer than the commit log's is provided by the archive, whose table must record it.
+                archive_changes.extend(
+                    self.plan_archive_table_change(topic)
+                        .map_err(Refusal::error)?,
+                );
             }
             // Ignore the request's `order` flag: the name servers decide which topics are ordered.
             Arc::make_mut(&mut topic.base).order = false;
@@ -130,7 +143,8 @@ impl Metadata {
             version = version.next(now_ms);
             Change::Topic(version, topic.clone())
         });
-        // A long list spans several journal records, so a failed write may still have changed some topics.
+        // A long list spans several journal records, so a failed write may still have changed some topics. Register
+        // with the name servers in that case too.
         writer
             .write(changes.chain(archive_changes))
             .inspect_err(|_| self.registration.changed())?;
@@ -150,7 +164,7 @@ impl Metadata {
                 if new { "created" } else { "changed" }
             );
         }
-        self.finish_reductions(&mut writer, &reductions)?;
+        self.log_and_reduce_retry_topics(&mut writer, &retention_reductions)?;
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
@@ -165,7 +179,7 @@ impl Metadata {
 
         self.check_name(topic)?;
         let mut writer = self.log.writer()?;
-        // A topic that is not in the table may still have queues and offsets.
+        // Write the deletion even if the topic is not in the table, because it may still have queues and offsets.
         let existed = self.topics.contains(topic);
         let before = self.topics.version();
         let version = if existed {
@@ -174,7 +188,7 @@ impl Metadata {
             before
         };
         let written = writer.write([Change::TopicDeleted(version, topic.to_owned())]);
-        // Check the table and not `written`, so that a deletion which took effect is followed up even after an error.
+        // The write can fail after the deletion has taken effect, so check the table instead of `written`.
         if existed && !self.topics.contains(topic) {
             tracing::info!(topic, "topic deleted");
             when_deleted();

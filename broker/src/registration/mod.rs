@@ -158,7 +158,7 @@ impl Registrar {
             let recent = self.registration.recent.lock().clone();
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
-            for (server, missing_changes) in servers.start_due_calls(recent.changes, now) {
+            for (server, missing_changes) in servers.start_due_calls(recent.total_count, now) {
                 // Send only the changed topics if the server accepts that and they are still known. An empty list
                 // stands for the whole table.
                 let topics = missing_changes.and_then(|count| recent.last(count));
@@ -169,7 +169,7 @@ impl Registrar {
                 ));
             }
             // Publish the last change that all responsive servers were sent, which wakes the requests that wait for it.
-            let sent_up_to = servers.sent_to_all(recent.changes, now);
+            let sent_up_to = servers.sent_to_all(recent.total_count, now);
             self.registration
                 .registered
                 .set(sent_up_to.max(self.registration.registered.get()));

@@ -59,5 +59,5 @@ fn topic_reduction(broker: &Broker, name: &str, changes: &str) -> Option<Retenti
     topic.extras.attributes = Owner::Topic
         .apply_changes(topic.extras.attributes, &changes)
         .ok()?;
-    broker.metadata.reduction_by_attribute(&topic)
+    broker.metadata.retention_reduction_of(&topic)
 }

@@ -249,7 +249,7 @@ impl EndPlan {
         if !is_topic_deleted(&self.half, &transactions.store) {
             transactions
                 .metadata
-                .keep_topic_of_lost_master(&self.half, topic, queue_id);
+                .recreate_topic_lost_in_failover(&self.half, topic, queue_id);
         }
         let level = half::numeric_property(properties, property::DELAY).unwrap_or(0);
         self.topic = topic.to_owned();
@@ -258,7 +258,7 @@ impl EndPlan {
             &transactions.delay_levels,
             level.clamp(0, i32::MAX.into()) as i32,
         ) else {
-            self.queue_id = transactions.metadata.queue_now(topic, queue_id);
+            self.queue_id = transactions.metadata.delivery_queue(topic, queue_id);
             self.properties = properties.as_bytes().to_vec();
             return Ok(());
         };

@@ -328,7 +328,7 @@ impl Round {
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
-                .keep_topic_of_lost_master(message, topic, queue_id);
+                .recreate_topic_lost_in_failover(message, topic, queue_id);
         }
         match decision {
             Decision::End => Step::End,

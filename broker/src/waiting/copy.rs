@@ -78,7 +78,7 @@ impl Waiting {
                 continue;
             };
             // Recreate the destination topic if a failover has lost it.
-            self.metadata.keep_topic_of_lost_master(
+            self.metadata.recreate_topic_lost_in_failover(
                 &message.record,
                 &message.topic,
                 message.queue_id,
@@ -179,7 +179,7 @@ impl Waiting {
             ..copy_of(
                 record,
                 topic,
-                self.metadata.queue_now(topic, *queue_id),
+                self.metadata.delivery_queue(topic, *queue_id),
                 original,
             )
         }

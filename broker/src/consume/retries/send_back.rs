@@ -236,7 +236,7 @@ impl Retries {
                     )));
                 }
                 // Make the archive keep the retry topic for as long as the original topic.
-                self.metadata.keep_retries_of(topic, &target)?;
+                self.metadata.extend_retry_retention(topic, &target)?;
                 append()?.end().get()
             }
         };

@@ -173,7 +173,7 @@ fn update_locally(
         broker.registration.changed();
     }
     if sets_permission {
-        broker.metadata.register_topics_anew().map_err(|refusal| Refusal {
+        broker.metadata.force_topic_registration().map_err(|refusal| Refusal {
             remark: format!(
                 "the settings are changed, but the name servers keep the old brokerPermission until this request is repeated: {}",
                 refusal.remark
