@@ -8,7 +8,7 @@ use minimq_protocol::body::TopicRetention;
 
 use crate::services::Broker;
 
-use super::count;
+use super::gauge_value;
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let status = broker.archiver.status();
@@ -31,7 +31,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         (
             "minimq_archive_expired_segments",
             "Segments whose objects are yet to be deleted",
-            count(status.awaiting_deletion),
+            gauge_value(status.awaiting_deletion),
         ),
         (
             "minimq_archive_cached_bytes",
@@ -80,14 +80,18 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     ] {
         series.one(name, help, counter)?;
     }
-    // Only the master reports per-topic series, because dashboards sum over all brokers.
+    // A slave writes no per-topic series: dashboards sum over all brokers, and would count its topics twice.
     if broker.config.get().is_slave() || status.topics.is_empty() {
         return Ok(());
     }
-    by_topic(&status.topics, broker.clock.now_ms(), series)
+    write_topic_metrics(&status.topics, broker.clock.now_ms(), series)
 }
 
-fn by_topic(topics: &[TopicRetention], now_ms: i64, series: &mut Series<'_>) -> fmt::Result {
+fn write_topic_metrics(
+    topics: &[TopicRetention],
+    now_ms: i64,
+    series: &mut Series<'_>,
+) -> fmt::Result {
     let mut add_family = |name: &str, help: &str, value_of: &dyn Fn(&TopicRetention) -> i64| {
         let mut family = series.family(name, help)?;
         topics

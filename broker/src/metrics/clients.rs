@@ -11,7 +11,7 @@ use minimq_protocol::{name, version};
 use crate::clients::Member;
 use crate::services::Broker;
 
-use super::flag;
+use super::bool_label;
 
 /// A client's language and version, as label values in the format of RocketMQ 5.x.
 fn software(member: &Member) -> (String, String) {
@@ -56,7 +56,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
                 ("version", version),
                 ("consume_mode", mode),
                 ("protocol_type", "remoting"),
-                ("is_system", flag(name::is_system_group(&group))),
+                ("is_system", bool_label(name::is_system_group(&group))),
             ];
             family.add(labels, *connections)?;
         }

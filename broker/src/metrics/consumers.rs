@@ -13,7 +13,7 @@ use crate::consume::positions::Losses;
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
-use super::{flag, is_system};
+use super::{bool_label, is_system};
 
 /// Time limit for finding out when messages were stored, because this may read the disk. The remaining groups are
 /// reported without times.
@@ -23,25 +23,28 @@ const STORE_TIME_BUDGET: Duration = Duration::from_millis(300);
 struct QueueProgress {
     queue_id: i32,
     /// Offset of the first message that is not consumed.
-    consumed: i64,
+    consumer_offset: i64,
     /// Offset of the first message that is not pulled.
-    pulled: i64,
-    max: i64,
-    /// For a group in receive (pop) mode: the numbers of messages in flight and waiting.
-    received: Option<(i64, i64)>,
+    pull_offset: i64,
+    max_offset: i64,
+    /// Only for a group that uses POP: the numbers of messages that are delivered but unacknowledged, and that wait for
+    /// delivery.
+    in_flight_and_waiting: Option<(i64, i64)>,
 }
 
 impl QueueProgress {
     fn lag(&self) -> i64 {
-        let pull_mode_lag = (self.max - self.consumed).max(0);
-        self.received
+        let pull_mode_lag = (self.max_offset - self.consumer_offset).max(0);
+        self.in_flight_and_waiting
             .map_or(pull_mode_lag, |(in_flight, waiting)| in_flight + waiting)
     }
 
     /// The number of messages that have not been handed to a consumer yet.
     fn ready(&self) -> i64 {
-        self.received
-            .map_or((self.max - self.pulled).max(0), |(_, waiting)| waiting)
+        self.in_flight_and_waiting.map_or(
+            (self.max_offset - self.pull_offset).max(0),
+            |(_, waiting)| waiting,
+        )
     }
 }
 
@@ -50,7 +53,8 @@ struct Progress {
     group: String,
     topic: String,
     queues: Vec<QueueProgress>,
-    /// The ages in ms of the oldest unconsumed and of the oldest unpulled message.
+    /// The ages in ms of the oldest unconsumed and of the oldest unpulled message. `None` if `STORE_TIME_BUDGET` was
+    /// used up.
     ages_ms: Option<(i64, i64)>,
 }
 
@@ -59,8 +63,11 @@ impl Progress {
         [
             ("topic", &self.topic),
             ("consumer_group", &self.group),
-            ("is_retry", flag(self.topic.starts_with(name::RETRY_PREFIX))),
-            ("is_system", flag(is_system(&self.topic, &self.group))),
+            (
+                "is_retry",
+                bool_label(self.topic.starts_with(name::RETRY_PREFIX)),
+            ),
+            ("is_system", bool_label(is_system(&self.topic, &self.group))),
         ]
     }
 
@@ -69,8 +76,8 @@ impl Progress {
     }
 }
 
-/// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has dropped the
-/// topic, those with subscriptions, and retry topics in which messages wait.
+/// The (topic, group) pairs to report: those with committed offsets, unless the group was deleted or no longer
+/// subscribes to the topic; those with a live subscription; and retry topics in which messages wait.
 fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
@@ -94,8 +101,8 @@ fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     pairs
 }
 
-/// The group's progress in each queue. For a queue without an offset, the group's start is looked up only if
-/// `within_budget`; otherwise no lag is reported.
+/// The group's progress in each queue. If the group has no offset in a queue, the offset at which it would start is
+/// looked up. Without `within_budget`, that lookup is skipped and the lag is reported as 0.
 fn progress_by_queue(
     broker: &Broker,
     topic: &str,
@@ -105,29 +112,29 @@ fn progress_by_queue(
 ) -> Vec<QueueProgress> {
     let reader = broker.store.reader();
     let progress_of = |queue_id| {
-        let max = reader.max_offset(topic, queue_id).get().max(0);
+        let max_offset = reader.max_offset(topic, queue_id).get().max(0);
         let known = broker.positions.known_position(group, topic, queue_id);
-        let consumed = known.unwrap_or_else(|| {
+        let consumer_offset = known.unwrap_or_else(|| {
             if within_budget {
                 broker.positions.start_offset(group, topic, queue_id)
             } else {
-                max
+                max_offset
             }
         });
         let received = broker.positions.receive_stats(group, topic, queue_id);
         QueueProgress {
             queue_id,
-            consumed,
-            pulled: received.as_ref().map_or_else(
+            consumer_offset,
+            pull_offset: received.as_ref().map_or_else(
                 || {
                     broker
                         .positions
-                        .next_pull_offset(group, topic, queue_id, consumed)
+                        .next_pull_offset(group, topic, queue_id, consumer_offset)
                 },
                 |stats| stats.cursor,
             ),
-            received: received.map(|stats| (stats.in_flight, stats.waiting)),
-            max,
+            in_flight_and_waiting: received.map(|stats| (stats.in_flight, stats.waiting)),
+            max_offset,
         }
     };
     (0..queue_count.min(MAX_QUEUES)).map(progress_of).collect()
@@ -148,8 +155,12 @@ fn message_ages_ms(broker: &Broker, topic: &str, queues: &[QueueProgress]) -> (i
     let lagging = queues.iter().filter(|queue| queue.lag() > 0);
     let ready = queues.iter().filter(|queue| queue.ready() > 0);
     (
-        oldest_age_ms(broker, topic, lagging.map(|p| (p.queue_id, p.consumed))),
-        oldest_age_ms(broker, topic, ready.map(|p| (p.queue_id, p.pulled))),
+        oldest_age_ms(
+            broker,
+            topic,
+            lagging.map(|p| (p.queue_id, p.consumer_offset)),
+        ),
+        oldest_age_ms(broker, topic, ready.map(|p| (p.queue_id, p.pull_offset))),
     )
 }
 
@@ -172,8 +183,8 @@ fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // A slave reports nothing while it replicates: its master reports the same lag, and dashboards add up the series of
-    // all brokers.
+    // A slave that is replicating normally (it has no write problem) reports nothing. Its master reports the same lag,
+    // and dashboards that sum over all brokers would count it twice.
     if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }
@@ -240,7 +251,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         (
             "minimq_consumer_queue_offset",
             "Offset of the first of them",
-            |queue| queue.consumed,
+            |queue| queue.consumer_offset,
         ),
     ];
     for (name, help, value) in queue_metrics {

@@ -7,7 +7,7 @@ use minimq_common::monitoring::Series;
 
 use crate::services::Broker;
 
-use super::count;
+use super::gauge_value;
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let dedup = &broker.sends.dedup;
@@ -39,6 +39,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     series.one(
         "minimq_dedup_memory_bytes",
         "Memory that counts to maxDedupBytes",
-        count(dedup.bytes()),
+        gauge_value(dedup.bytes()),
     )
 }

@@ -11,9 +11,9 @@ use minimq_protocol::name;
 use crate::services::Broker;
 use crate::statistics::{FINISH_ENDS_S, Kind, SIZE_ENDS, Sizes, Transactions};
 
-use super::{flag, is_system};
+use super::{bool_label, is_system};
 
-/// Name of the consumer of delayed messages in 5.x.
+/// The pseudo consumer group under which RocketMQ 5.x reports the delivery of delayed messages.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
 /// The stored messages of one topic and message type.
@@ -28,7 +28,7 @@ impl StoredRow {
         [
             ("topic", &self.topic),
             ("message_type", self.message_type),
-            ("is_system", flag(name::is_system_topic(&self.topic))),
+            ("is_system", bool_label(name::is_system_topic(&self.topic))),
         ]
     }
 }
@@ -39,12 +39,12 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     let stored: Vec<StoredRow> = topics
         .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {
-            let of = |(message_type, sizes)| StoredRow {
+            let to_row = |(message_type, sizes)| StoredRow {
                 topic: topic.clone(),
                 message_type,
                 sizes,
             };
-            puts.by_type().map(of).collect::<Vec<_>>()
+            puts.by_type().map(to_row).collect::<Vec<_>>()
         })
         .collect();
     let mut family = series.family("rocketmq_messages_in", "Messages stored")?;
@@ -59,10 +59,10 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     drop(family);
     let mut family = series.family("rocketmq_message_size", "Sizes of messages stored, bytes")?;
     for row in &stored {
-        let bounds = SIZE_ENDS.map(f64::from).into_iter().chain([f64::INFINITY]);
+        let bucket_bounds = SIZE_ENDS.map(f64::from).into_iter().chain([f64::INFINITY]);
         let sizes = Histogram {
             sum: row.sizes.bytes as f64,
-            classes: bounds.zip(row.sizes.classes).collect(),
+            classes: bucket_bounds.zip(row.sizes.classes).collect(),
         };
         family.add(row.labels(), sizes)?;
     }
@@ -72,14 +72,15 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         "rocketmq_send_to_dlq_messages",
         "Messages that became dead letters",
     )?;
-    // If a series starts with 1, Prometheus sees no increase. So the series of present consumers start with 0.
+    // Prometheus sees no increase if a series first appears with the value 1. So report 0 for every topic and group
+    // that consumes, to make its first dead letter visible.
     let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
-    let mut dead: BTreeMap<_, _> = consuming
+    let mut dead_letter_counts: BTreeMap<_, _> = consuming
         .filter(|(key, _)| !is_retry_or_dlq_topic(key))
         .map(|(key, _)| (key, 0))
         .collect();
-    dead.extend(broker.stats.sums(Kind::DeadLetters));
-    for (key, messages) in &dead {
+    dead_letter_counts.extend(broker.stats.sums(Kind::DeadLetters));
+    for (key, messages) in &dead_letter_counts {
         family.add(labels_of(key), *messages)?;
     }
     Ok(())
@@ -91,7 +92,7 @@ fn labels_of(key: &str) -> [(&str, &str); 3] {
     [
         ("topic", topic),
         ("consumer_group", group),
-        ("is_system", flag(is_system(topic, group))),
+        ("is_system", bool_label(is_system(topic, group))),
     ]
 }
 
@@ -110,15 +111,21 @@ fn write_delivered(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
             Kind::QueueGetSize,
         ),
     ];
-    for (name, help, by_group, by_level) in metrics {
+    for (name, help, consumed_stat, delayed_stat) in metrics {
         let mut family = series.family(name, help)?;
-        for (key, sum) in broker.stats.sums(by_group) {
+        for (key, sum) in broker.stats.sums(consumed_stat) {
             if !is_retry_or_dlq_topic(&key) {
                 family.add(labels_of(&key), sum)?;
             }
         }
-        // As in RocketMQ 5.x, delivered delayed messages count as consumed by a pseudo group.
-        let delivered: u64 = broker.stats.sums(by_level).iter().map(|(_, sum)| sum).sum();
+        // The per-queue statistics count deliveries from the queues of the delay levels. As in RocketMQ 5.x, they are
+        // reported as consumed by a pseudo group.
+        let delivered: u64 = broker
+            .stats
+            .sums(delayed_stat)
+            .iter()
+            .map(|(_, sum)| sum)
+            .sum();
         if delivered > 0 {
             let key = format!("{}@{SCHEDULE_GROUP}", name::SCHEDULE_TOPIC);
             family.add(labels_of(&key), delivered)?;
@@ -127,15 +134,18 @@ fn write_delivered(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     Ok(())
 }
 
-pub(super) fn transactions(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_transaction_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.transactions.all();
-    let committed = |stats: &Transactions| -> Vec<u64> {
+    let commits_by_latency_bucket = |stats: &Transactions| -> Vec<u64> {
         let counts = stats.committed.iter();
         counts.map(|count| count.load(Ordering::Relaxed)).collect()
     };
     let mut family = series.family("rocketmq_commit_messages", "Transactions committed")?;
     for (topic, stats) in &topics {
-        family.add([("topic", topic)], committed(stats).iter().sum::<u64>())?;
+        family.add(
+            [("topic", topic)],
+            commits_by_latency_bucket(stats).iter().sum::<u64>(),
+        )?;
     }
     drop(family);
     let mut family = series.family("rocketmq_rollback_messages", "Transactions rolled back")?;
@@ -162,7 +172,7 @@ pub(super) fn transactions(broker: &Broker, series: &mut Series<'_>) -> fmt::Res
         let bounds = bounds.chain([f64::INFINITY]);
         let times = Histogram {
             sum: stats.seconds.load(Ordering::Relaxed) as f64,
-            classes: bounds.zip(committed(stats)).collect(),
+            classes: bounds.zip(commits_by_latency_bucket(stats)).collect(),
         };
         family.add([("topic", topic)], times)?;
     }

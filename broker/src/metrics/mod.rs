@@ -2,7 +2,8 @@
 //! (`BrokerMetricsManager`, `DefaultStoreMetricsManager` and `RemotingMetricsManager` of RocketMQ 5.3.3). Names that
 //! 5.x does not have start with `minimq_`. The values are read from the broker's state at each scrape.
 //!
-//! To add metrics for another component, add a file here and list its function in `COLLECTORS`.
+//! In the `Monitored` trait, `figures` writes the metrics, and `trouble` is the most severe health problem. To add
+//! metrics for another component, add a file here and list its function in `COLLECTORS`.
 
 mod archive;
 mod clients;
@@ -34,14 +35,14 @@ type Collector = fn(&Broker, &mut Series<'_>) -> fmt::Result;
 const COLLECTORS: &[Collector] = &[
     state::write_metrics,
     messages::write_metrics,
-    messages::transactions,
+    messages::write_transaction_metrics,
     dedup::write_metrics,
     consumers::write_metrics,
     filters::write_metrics,
     clients::write_metrics,
     quotas::write_metrics,
     store::write_metrics,
-    store::stages,
+    store::write_send_and_store_counters,
     archive::write_metrics,
     timers::write_metrics,
     replication::write_metrics,
@@ -57,7 +58,8 @@ impl Monitored for Broker {
     }
 
     fn is_master(&self) -> bool {
-        // A master that refuses changes, because the leases from its slaves have expired, may have been replaced.
+        // A master refuses changes when it has lost contact with slaves that can be elected. It may then have been
+        // replaced, so it does not count as master.
         !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
     }
 
@@ -66,6 +68,7 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
+        // The metrics on faults of this machine come first, so that they are reported even if the disk hangs.
         sickness::write_metrics(self, series)?;
         // The other collectors would block on the hung disk, and the whole scrape would fail.
         if self.replication.disk_hangs() {
@@ -74,6 +77,7 @@ impl Monitored for Broker {
         COLLECTORS
             .iter()
             .try_for_each(|collect| collect(self, series))?;
+        // Add the metrics of the proxy in this process, if there is one.
         self.proxy
             .get()
             .into_iter()
@@ -83,11 +87,11 @@ impl Monitored for Broker {
 }
 
 /// A boolean as a label value.
-fn flag(value: bool) -> &'static str {
+fn bool_label(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }
 
-fn count(value: usize) -> i64 {
+fn gauge_value(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 

@@ -8,7 +8,7 @@ use minimq_common::monitoring::Series;
 
 use crate::services::Broker;
 
-use super::count;
+use super::gauge_value;
 
 const LAG_METRIC: &str = "minimq_replication_missing_bytes";
 const LAG_HELP: &str = "Bytes of the master's log that a slave lacks";
@@ -27,7 +27,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
             i64::from(is_replicating),
         );
     }
-    let slaves = count(status.ha_connection_info.len());
+    let slaves = gauge_value(status.ha_connection_info.len());
     let help = "Slaves connected to this master";
     series.one("minimq_replication_slaves", help, slaves)?;
     // Label by host only: each connection has a new port, which would create ever more series. For several slaves on

@@ -7,27 +7,27 @@ use minimq_common::monitoring::Series;
 
 use crate::services::Broker;
 
-use super::count;
+use super::gauge_value;
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get();
     series.one(
         "rocketmq_topic_number",
         "Topics",
-        count(broker.topics.len()),
+        gauge_value(broker.topics.len()),
     )?;
-    let groups = count(broker.groups.len());
+    let groups = gauge_value(broker.groups.len());
     series.one("rocketmq_consumer_group_number", "Consumer groups", groups)?;
     let permission = i64::from(config.broker.broker_permission);
     let help = "What the broker allows: 2 sends, 4 pulls, 6 both";
     series.one("rocketmq_broker_permission", help, permission)?;
-    let long_polls = count(broker.held.len());
+    let long_polls = gauge_value(broker.held.len());
     series.one(
         "minimq_held_pulls",
         "Pulls that wait for messages",
         long_polls,
     )?;
-    let servers = count(broker.filter_servers.addresses().len());
+    let servers = gauge_value(broker.filter_servers.addresses().len());
     series.one(
         "minimq_filter_servers",
         "Filter servers beside this broker",
@@ -43,7 +43,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     series.one(
         "minimq_catalog_pending_entries",
         "Entries of the catalog that this master cannot apply",
-        count(catalog.pending.len()),
+        gauge_value(catalog.pending.len()),
     )?;
     let seconds = broker.started_ms as f64 / 1000.0;
     let help = "When the broker started, seconds since 1970";

@@ -1,4 +1,6 @@
-//! Metrics of the store: its content, its lag, and the number and duration of its operations.
+//! Writes the Prometheus metrics of the broker's message store: disk space, flush and dispatch lag, recovery,
+//! corruption, backups, the scrub (a background integrity check of the commit log), delayed messages and operation
+//! counters.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -13,7 +15,7 @@ use minimq_store::io::Space;
 use crate::services::Broker;
 use crate::waiting::WaitQueue;
 
-use super::{count, flag};
+use super::{bool_label, gauge_value};
 
 /// The labels that RocketMQ 5.x gives to a store on a local disk.
 const STORAGE_LABELS: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
@@ -21,11 +23,11 @@ const STORAGE_LABELS: [(&str, &str); 2] = [("storage_type", "local"), ("storage_
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let store = &broker.store;
     let log = broker.store.log();
-    disks(broker, series)?;
+    write_disk_space(broker, series)?;
     let mut gauge = |name, help, value| series.family(name, help)?.add(STORAGE_LABELS, value);
-    let behind = (log.max_offset().get() - log.flushed_offset().get()).max(0);
+    let unflushed_bytes = (log.max_offset().get() - log.flushed_offset().get()).max(0);
     let help = "Bytes of the log that are not synced to the disk";
-    gauge("rocketmq_storage_flush_behind_bytes", help, behind)?;
+    gauge("rocketmq_storage_flush_behind_bytes", help, unflushed_bytes)?;
     let help = "Bytes of the log that are not in the queues";
     gauge(
         "rocketmq_storage_dispatch_behind_bytes",
@@ -41,25 +43,25 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     let help = "1 while messages are taken, of producers or of the master; /readyz says why not";
     gauge("minimq_storage_writable", help, writable)?;
 
-    let report = store.log_store().report();
+    let recovery = store.log_store().report();
     let mut family = series.family(
         "minimq_recovery_seconds",
         "How long the last start looked at the log",
     )?;
     family.add(
-        [("clean", flag(report.clean))],
-        report.elapsed.as_secs_f64(),
+        [("clean", bool_label(recovery.clean))],
+        recovery.elapsed.as_secs_f64(),
     )?;
     drop(family);
-    let damaged = count(store.log_store().damage().ranges().len());
+    let damaged = gauge_value(store.log_store().damage().ranges().len());
     let help = "Parts of the log that are damaged and not served";
     series.one("minimq_damaged_parts", help, damaged)?;
-    let backed_up = broker.log.last_backup_ms.load(Ordering::Relaxed) / 1000;
+    let last_backup_seconds = broker.log.last_backup_ms.load(Ordering::Relaxed) / 1000;
     let help = "When a backup of this broker last succeeded; 0 if none has since its start";
     series.one(
         "minimq_backup_last_success_timestamp_seconds",
         help,
-        backed_up,
+        last_backup_seconds,
     )?;
     let help = "Bytes of the log that the scrub has still to check in its present pass";
     series.one(
@@ -67,12 +69,12 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         help,
         broker.scrub.remaining_bytes(),
     )?;
-    delayed(broker, series)
+    write_delayed_counts(broker, series)
 }
 
 /// Used and free space of each disk of the store. The commit log's first disk has only the labels of RocketMQ 5.x;
 /// further disks also have their path.
-fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+fn write_disk_space(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get().store_config();
     let mut folders = config.commit_log_paths();
     folders.extend([
@@ -93,8 +95,8 @@ fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         ))
     };
     let disks: Vec<_> = folders.into_iter().filter_map(space).collect();
-    type Bytes = fn(&Space) -> u64;
-    let gauges: [(&str, &str, Bytes); 2] = [
+    type SpaceGetter = fn(&Space) -> u64;
+    let gauges: [(&str, &str, SpaceGetter); 2] = [
         (
             "rocketmq_storage_size_bytes",
             "Bytes used of the store's disk",
@@ -123,7 +125,7 @@ fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 }
 
 /// The number of pending delayed messages, by delay level.
-fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+fn write_delayed_counts(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut family = series.family(
         "minimq_delayed_messages",
         "Messages that wait for their time",
@@ -136,17 +138,21 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// How long the stages of sends take, and the counters of the store. Request 28 returns them as `send.…` and `store.…`.
-pub(super) fn stages(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+/// Writes the timings of each stage of a send, and the store's counters. `GET_BROKER_RUNTIME_INFO` returns the same
+/// values as `send.…` and `store.…`.
+pub(super) fn write_send_and_store_counters(
+    broker: &Broker,
+    series: &mut Series<'_>,
+) -> fmt::Result {
     let sends = broker.stats.send.snapshot();
     let store_counters = all_counters(&broker.store);
-    let named = |part, list: &[(&str, u64)]| -> Vec<(String, u64)> {
-        let name = |(name, value): &(&str, u64)| (format!("minimq_{part}_{name}"), *value);
+    let with_metric_names = |subsystem, list: &[(&str, u64)]| -> Vec<(String, u64)> {
+        let name = |(name, value): &(&str, u64)| (format!("minimq_{subsystem}_{name}"), *value);
         list.iter().map(name).collect()
     };
-    for (name, value) in named("send", &sends)
+    for (name, value) in with_metric_names("send", &sends)
         .into_iter()
-        .chain(named("store", &store_counters))
+        .chain(with_metric_names("store", &store_counters))
     {
         let help = name.replace('_', " ");
         series.one(&name, &help, value)?;
