@@ -111,7 +111,7 @@ fn standalone_master(
     let settings = config.to_arc();
     let client = client_of(&settings)?;
     let mut opener = Opener {
-        keys: &settings,
+        config: &settings,
         store_config: settings.store_config(),
         environment,
         peers: &RemotePeers(client.clone()),

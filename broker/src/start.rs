@@ -131,7 +131,7 @@ impl Broker {
         let opener_settings = settings.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
-                keys: &opener_settings,
+                config: &opener_settings,
                 store_config: opener_settings.store_config(),
                 environment: &environment,
                 peers: &RemotePeers(client_of(&opener_settings)?),

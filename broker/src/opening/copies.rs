@@ -2,8 +2,10 @@
 //! are fetched from the other members of the broker set (a master and its slaves), and written over the corrupt ranges
 //! as patches. The journal is the sequence of metadata records in the log; a gap is an unreadable journal record.
 //!
-//! The store lists its corrupt ranges in `damage()`. A range is "undecided" until it is repaired or given up. Consumers
+//! The store lists its corrupt ranges in `corrupt_ranges()`. A range is "undecided" until it is repaired or given up. Consumers
 //! skip the messages of a range that was given up. `LostEnd` is a corrupt tail that recovery has truncated.
+//!
+//! An *epoch* is one master's term. Members in different epochs may have different records at the same offset.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -19,15 +21,15 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// If recovery could not tell a torn last write from corruption, fetches the records that another member has after
-    /// that point, up to the end of the file. Does not wait for absent members, because any killed process can leave
-    /// such a tail.
+    /// Handles a log that ends in an invalid record, where recovery could not tell an interrupted write from
+    /// corruption. Fetches the records that another member has from there on, up to the end of the file. Does not wait
+    /// for absent members, because any killed process can leave such a tail.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
         let file_end = log.next_file_start(PhysicalOffset(at)).get();
         let range = at..file_end.min(at + MAX_REPAIR_LEN);
-        let mut members = self.members(store);
+        let mut members = self.repair_sources(store);
         let search = async {
             // Ask only members in the same epoch: a later master has written different records at this offset.
             members.retain_in_epoch(epoch).await;
@@ -48,15 +50,15 @@ impl Opener<'_> {
     pub(super) fn repair_from_members(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         loop {
             let gaps = opened.journal.gaps();
-            // Repair the listed ranges first, and remember which of them get a patch.
+            // First repair the ranges in `corrupt_ranges()`, and remember which of them get a patch.
             let mut patches = self.patches_for_log(&opened)?;
-            let mut patched = opened.damage().undecided();
+            let mut patched = opened.corrupt_ranges().undecided();
             patched.retain(|part| {
                 patches
                     .iter()
                     .any(|patch| part.log_range().contains(&patch.at))
             });
-            // Turn to the journal's gaps only when no listed range can be patched.
+            // Turn to the journal's gaps only when none of those ranges can be patched.
             let is_for_journal = patches.is_empty();
             if is_for_journal {
                 patches = self.patches_for_journal(&opened);
@@ -71,14 +73,14 @@ impl Opener<'_> {
             }
             // A range that is still corrupt after its patch fails the start, unless `skipDamagedRecords` allows giving
             // it up.
-            let mut still_corrupt = opened.damage().undecided();
+            let mut still_corrupt = opened.corrupt_ranges().undecided();
             still_corrupt.retain(|part| {
                 patched
                     .iter()
                     .any(|before| before.log_range() == part.log_range())
             });
             for part in still_corrupt {
-                if !self.keys.store.skip_damaged_records {
+                if !self.config.store.skip_damaged_records {
                     opened.close()?;
                     return Err(StartError::Setting(format!(
                         "the log is still damaged at offset {} after another member's copy was written there. Check the disk. \
@@ -94,10 +96,11 @@ impl Opener<'_> {
     /// Fetches patches for the undecided ranges, until `MAX_REPAIR_LEN` bytes are reached. A master gives up the ranges
     /// that no member can supply.
     fn patches_for_log(&self, opened: &Opened) -> Result<Vec<Patch>, StoreError> {
-        let mut parts = opened.damage().undecided();
+        let mut parts = opened.corrupt_ranges().undecided();
         // A truncated tail needs no patch if replication will restore it.
-        parts.retain(|part| part.state != DamageState::LostEnd || !self.replicates_end());
-        let mut members = LazyCell::new(|| self.members(&opened.store));
+        parts
+            .retain(|part| part.state != DamageState::LostEnd || !self.replication_restores_tail());
+        let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
         let mut patches = Vec::new();
         let mut copied = 0;
         for part in parts {
@@ -124,14 +127,14 @@ impl Opener<'_> {
     /// If only a record's consume queue entry is wrong, the patch is the local record itself: writing it makes the next
     /// open rescan the log from there.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
-        let mut members = LazyCell::new(|| self.members(&opened.store));
-        let mut members_for_end = LazyCell::new(|| self.members_with_same_end(&opened.store));
+        let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
+        let mut tail_sources = LazyCell::new(|| self.sources_for_lost_tail(&opened.store));
         let end = opened.store.log().max_offset().get();
         let mut copy_of = |part: &Range<i64>| {
             let members = if part.start < end {
                 &mut *members
             } else {
-                &mut *members_for_end
+                &mut *tail_sources
             };
             Handle::current().block_on(members.copy_of(part))
         };
@@ -149,11 +152,11 @@ impl Opener<'_> {
         patches
     }
 
-    /// The members from which records past the end of the local log may be fetched. For a slave, these must be in its
+    /// The members from which records past the end of the local log may be fetched. A slave may use only members in its
     /// own last epoch. Records of a later master would contradict the slave's epoch history, so its log would be
     /// truncated and copied again at each start.
-    fn members_with_same_end<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
-        let mut members = self.members(store);
+    fn sources_for_lost_tail<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
+        let mut members = self.repair_sources(store);
         if self.store_config.role == StoreRole::Slave
             && let Some(epochs) = store.log_store().epochs()
             && let epoch @ 1.. = epochs.last_epoch(store.log().max_offset().plus(1))
@@ -164,23 +167,26 @@ impl Opener<'_> {
     }
 
     /// Whether replication brings back the end of this broker's log, as it does after a power cut.
-    fn replicates_end(&self) -> bool {
-        self.store_config.role == StoreRole::Slave || self.keys.waits_indefinitely_for_restore()
+    fn replication_restores_tail(&self) -> bool {
+        self.store_config.role == StoreRole::Slave || self.config.waits_indefinitely_for_restore()
     }
 
     /// If recovery has truncated a corrupt tail that replication will restore, removes that tail from the list of
     /// corrupt ranges. Clears the log's `intact` flag instead, so that the broker set knows that this broker may lack
     /// messages.
-    pub(super) fn leave_end_to_replication(&self, opened: &Opened) -> Result<(), StoreError> {
-        if let Some(lost) = opened.damage().lost_end()
-            && self.replicates_end()
+    pub(super) fn leave_truncated_tail_to_replication(
+        &self,
+        opened: &Opened,
+    ) -> Result<(), StoreError> {
+        if let Some(lost) = opened.corrupt_ranges().lost_end()
+            && self.replication_restores_tail()
         {
             opened
                 .store
                 .log_store()
                 .update_epochs(|epochs| epochs.intact = false)?;
-            opened.damage().remove(&lost);
-            opened.damage().save()?;
+            opened.corrupt_ranges().remove(&lost);
+            opened.corrupt_ranges().save()?;
         }
         Ok(())
     }

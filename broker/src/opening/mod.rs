@@ -2,11 +2,13 @@
 //! records in the commit log. If the journal has gaps (unreadable records), or a replicated log has other corruption,
 //! the first applicable step is taken:
 //!
-//! 1. The corrupt records are copied from another member of the broker set (`copies`).
+//! 1. The corrupt records are copied from another member of the broker set, that is, its master or a slave (`copies`).
 //! 2. The broker continues without them if an operator has accepted their loss (`repair`), or
 //!    if they are only messages and no member has them.
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. Startup fails.
+//!
+//! The broker also exports its tables to RocketMQ's JSON files in `config/`, called "table files" or "exports" below.
 
 mod copies;
 mod repair;
@@ -45,7 +47,7 @@ pub(crate) struct Opened {
 /// Opens a store. Its methods block on the disk and on other brokers, so they must run on a blocking thread of the
 /// runtime.
 pub(crate) struct Opener<'a> {
-    pub(crate) keys: &'a BrokerConfig,
+    pub(crate) config: &'a BrokerConfig,
     pub(crate) store_config: StoreConfig,
     pub(crate) environment: &'a Environment,
     pub(crate) peers: &'a dyn Peers,
@@ -56,31 +58,34 @@ impl Opener<'_> {
     /// Opens the store for a broker that starts.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
         let opened = self.open_and_repair()?;
-        self.leave_end_to_replication(&opened)?;
-        let keys = self.keys;
+        self.leave_truncated_tail_to_replication(&opened)?;
+        let config = self.config;
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
-        let may_become_slave = keys.is_slave() || keys.store.enable_controller_mode;
-        // Handle corrupt messages that still await a repair. Skip this if the journal also has gaps that no operator
-        // has accepted, since their error below is more helpful.
-        if let Some(part) = opened.damage().first_unrepaired()
+        let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
+        // The log has corrupt messages that still await a repair, and the journal is usable. (If it is not, the error
+        // about its gaps further down is more helpful.)
+        if let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
             if !may_become_slave {
                 opened.close()?;
-                return Err(StartError::Setting(awaiting_repair_message(&part)));
+                return Err(StartError::Setting(awaiting_repair_message(&corrupt_range)));
             }
-            tracing::error!("{}", awaiting_repair_message(&part));
+            tracing::error!("{}", awaiting_repair_message(&corrupt_range));
         }
         if gaps.is_empty() {
-            // The journal is complete. Import the table files in `config/` that someone else has written.
-            import_files(journal, keys, self.environment.clock.now_ms())?;
+            // The journal is complete. Import any table files that this broker did not export itself, such as those of
+            // RocketMQ or an operator.
+            import_files(journal, config, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
             // An operator has accepted the loss, so rebuild the tables from what is left.
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
-            unlisted::assume_archived(keys, &opened.store, journal.tables());
+            // The lost records may have listed archived segments. Assume that messages which have left the commit log
+            // are in the archive.
+            unlisted::assume_archived(config, &opened.store, journal.tables());
         } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
             // Start anyway: another member may supply the records later.
             tracing::error!("{}", gaps[0].operator_message());
@@ -89,10 +94,11 @@ impl Opener<'_> {
             opened.close()?;
             return Err(refusal);
         }
-        // From now on, reads of corrupt records wait for a repair. Rebuilding the tables had to skip such records
-        // instead.
+        // A log with epochs (terms of masters) is replicated, so another member may yet repair it. From now on, let
+        // reads of corrupt records wait for that. This was off so far, because rebuilding the tables had to skip such
+        // records.
         if opened.store.log_store().epochs().is_some() {
-            opened.damage().let_readers_wait();
+            opened.corrupt_ranges().let_readers_wait();
         }
         Ok(opened)
     }
@@ -100,6 +106,7 @@ impl Opener<'_> {
     /// Opens the store, and repairs what it can.
     fn open_and_repair(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
+        // If recovery could not tell a torn last write from corruption, fetch the end of the log from another member.
         if let Some(patch) = self.patch_for_suspect_tail(&opened.store) {
             opened = self.reopen_with(opened, &[patch])?;
         }
@@ -107,9 +114,9 @@ impl Opener<'_> {
     }
 
     /// The other members of the broker set, from which corrupt records can be copied.
-    fn members<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
-        let last_master = RoleFiles::last_master_in(&self.keys.store.store_path_root_dir);
-        let members = RepairSources::find(self.keys, self.peers, store, None, last_master);
+    fn repair_sources<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
+        let last_master = RoleFiles::last_master_in(&self.config.store.store_path_root_dir);
+        let members = RepairSources::find(self.config, self.peers, store, None, last_master);
         Handle::current().block_on(members)
     }
 
@@ -130,19 +137,20 @@ impl Opener<'_> {
 
     /// Opens the store and replays its journal, without any repair.
     fn open_once(&mut self) -> Result<Opened, StartError> {
-        let keys = self.keys;
+        let config = self.config;
         let clock = &self.environment.clock;
         let store = Arc::new(self.open_store()?);
-        let root = &keys.store.store_path_root_dir;
+        let root = &config.store.store_path_root_dir;
         let stored_before = StoredBefore {
             newest_ms: store.dispatcher().store_timestamp(),
             file_is_newer: store.log_store().report().clean,
         };
-        let filters = RegisteredFilters::load(root, keys, clock.now_ms(), stored_before)?;
+        let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // The log has yielded no tables, yet the table files were exported from a journal. So its snapshot may have
-        // been lost with deleted log files, which counts as a gap.
+        // The log holds no tables, but the table files were exported from a journal, so there once was one. Its
+        // snapshot (the full copy of the tables with which replay starts) may have been in log files that were deleted.
+        // Record the missing snapshot as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }
@@ -157,12 +165,12 @@ impl Opener<'_> {
                 "{gap}. Start the store with the release that wrote it"
             ));
         }
-        let mut named: Vec<String> = gaps
+        let mut descriptions: Vec<String> = gaps
             .iter()
             .take(MAX_LISTED_GAPS)
             .map(|gap| opened.journal.describe(gap))
             .collect();
-        named.extend(
+        descriptions.extend(
             (gaps.len() > MAX_LISTED_GAPS)
                 .then(|| format!("{} more records are damaged", gaps.len() - MAX_LISTED_GAPS)),
         );
@@ -170,17 +178,16 @@ impl Opener<'_> {
             "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker --repair-journal \
              --set storePathRootDir={} --set mappedFileSizeCommitLog={}`, with this broker's other options if it has any: it keeps \
              what the other records say, and lists what is lost",
-            named.join(". Also, "),
-            self.keys.broker.broker_name,
-            self.keys.store.store_path_root_dir.display(),
+            descriptions.join(". Also, "),
+            self.config.broker.broker_name,
+            self.config.store.store_path_root_dir.display(),
             opened.store.log().file_size()
         ))
     }
 }
 
 impl Opened {
-    /// The store's list of corrupt log ranges.
-    fn damage(&self) -> &DamageList {
+    fn corrupt_ranges(&self) -> &DamageList {
         self.store.log_store().damage()
     }
 
@@ -195,8 +202,8 @@ impl Opened {
     /// Closes the store. If it was recovered from a crash, it is not marked as clean, so that the next start still
     /// knows of the crash.
     fn close(self) -> Result<(), StoreError> {
-        // Opening as a master has begun a new epoch. Undo it, so that records patched in at the end of the log keep
-        // their own epoch.
+        // Opening as a master has begun a new epoch at the end of the log. Undo it, or older records that a repair
+        // appends there would be attributed to the new epoch.
         internal::undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
             self.store.close()

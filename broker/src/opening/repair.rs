@@ -12,8 +12,8 @@ use crate::requests::outgoing::RemotePeers;
 use super::{Opener, gap_from_later_release};
 
 /// Repairs the journal and returns the lines of a report for the operator. Blocks on the disk and on other brokers.
-pub fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
-    let root = &keys.store.store_path_root_dir;
+pub fn repair_journal(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
+    let root = &config.store.store_path_root_dir;
     if !root.join("checkpoint").exists() {
         return Err(StartError::Setting(format!(
             "{} is not a store: give the options with which the broker starts",
@@ -21,46 +21,48 @@ pub fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
         )));
     }
     let environment = Environment::default();
-    if let Some(len) = internal::shorter_log_files(&keys.store_config(), &*environment.disk)? {
+    if let Some(len) = internal::shorter_log_files(&config.store_config(), &*environment.disk)? {
         return Err(StartError::Setting(format!(
             "the log in {} has files of {len} bytes, and these options would make them longer: add `--set \
              mappedFileSizeCommitLog={len}`",
             root.display()
         )));
     }
-    repair_in(keys, &environment, &RemotePeers(client_of(keys)?))
+    repair_in(config, &environment, &RemotePeers(client_of(config)?))
 }
 
 /// As [`repair_journal`], for a store that is known to exist.
 pub(crate) fn repair_in(
-    keys: &BrokerConfig,
+    config: &BrokerConfig,
     environment: &Environment,
     peers: &dyn Peers,
 ) -> Result<Vec<String>, StartError> {
     let mut opener = Opener {
-        keys,
-        // Open as a slave, because opening as a master would start a new epoch.
+        config,
+        // Open as a slave, because opening as a master would start a new epoch (a master's term) in the log.
         store_config: StoreConfig {
             role: StoreRole::Slave,
-            ..keys.store_config()
+            ..config.store_config()
         },
         environment,
         peers,
         progress: &mut |_| {},
     };
+    // First copy whatever the other members of the broker set (its master and slaves) can supply.
     let opened = opener.open_and_repair()?;
     let gaps = opened.journal.gaps();
     let lines = if gaps.is_empty()
-        && let Some(part) = opened.damage().first_unrepaired()
+        && let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
     {
         Ok(vec![format!(
             "The journal is whole, but messages are damaged at offset {}. Start the other members and then this broker, which asks them for a copy.",
-            part.start
+            corrupt_range.start
         )])
     } else if gaps.is_empty() {
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
+    // Not corruption, but a record that only a later release can read. It must not be given up.
     } else if gap_from_later_release(&gaps).is_some() {
         Err(opener.gap_error(&opened))
     } else {
@@ -74,13 +76,17 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
-        // Resolve the corrupt log ranges that contain the accepted gaps. A truncated tail is left to replication. Any
-        // other range is given up, so that readers skip it.
-        for part in opened.damage().undecided() {
-            if gaps.iter().any(|gap| part.log_range().contains(&gap.at)) {
-                match part.state {
-                    DamageState::LostEnd => opener.leave_end_to_replication(&opened)?,
-                    _ => internal::give_up(&opened.store, &part)?,
+        // The store also lists these gaps as corrupt ranges that await repair, which would make readers wait. Resolve
+        // those ranges: a truncated end of the log is left for replication to restore, and any other range is given up,
+        // so that readers skip it.
+        for corrupt_range in opened.corrupt_ranges().undecided() {
+            if gaps
+                .iter()
+                .any(|gap| corrupt_range.log_range().contains(&gap.at))
+            {
+                match corrupt_range.state {
+                    DamageState::LostEnd => opener.leave_truncated_tail_to_replication(&opened)?,
+                    _ => internal::give_up(&opened.store, &corrupt_range)?,
                 }
             }
         }

@@ -307,7 +307,7 @@ impl Host {
         let node = self.node();
         let peers = Arc::new(self.peers());
         let mut opener = Opener {
-            keys: &settings,
+            config: &settings,
             store_config: settings.store_config(),
             environment: &environment,
             peers: &*peers,
