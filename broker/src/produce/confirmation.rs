@@ -27,14 +27,14 @@ impl Confirmation {
     pub(crate) fn of(plan: &Plan<'_>, awaited: DurabilityWait) -> Self {
         let wait = if plan.created_topic {
             Wait::NewTopic
-        } else if plan.waits && awaited.must_wait() {
+        } else if plan.waits_for_store && awaited.must_wait() {
             Wait::Durability
         } else {
             Wait::Nothing
         };
         Self {
             wait,
-            lacks_slave: plan.waits && awaited.lacks_slave,
+            lacks_slave: plan.waits_for_store && awaited.lacks_slave,
         }
     }
 

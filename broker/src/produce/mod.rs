@@ -1,7 +1,10 @@
-//! The send path (`SendMessageProcessor` of RocketMQ 4.9.8). `plan` validates each send and turns it into a `Plan` of
-//! what to store, and `properties` rewrites its properties. All sends from one socket read are then appended together.
-//! `count` updates the statistics, `receipt` builds each answer, and `confirmation` decides when the answer may be
-//! sent.
+//! The broker's send path (`SendMessageProcessor` of RocketMQ 4.9.8). Each send is validated and turned into a `Plan`
+//! of what to store. All sends from one socket read are then appended together.
+//!
+//! - `plan` makes the plans, with checks from `topic_rules` and `scaling` (paused topics and drained brokers).
+//! - `properties` rewrites a message's properties.
+//! - `count` updates the statistics.
+//! - `receipt` builds each answer, and `confirmation` decides when it may be sent.
 
 mod confirmation;
 mod count;
@@ -47,13 +50,14 @@ pub(crate) struct Sends {
     pub(crate) delay_levels: DelayLevels,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
+    /// The service for delayed and timed messages.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) dedup: Arc<Dedup>,
 }
 
 impl Sends {
     /// The `SYSTEM_BUSY` refusal for all sends, if the current append has held the append lock for too long.
-    pub(crate) fn busy(&self, config: &BrokerConfig) -> Option<Refusal> {
+    pub(crate) fn refusal_if_busy(&self, config: &BrokerConfig) -> Option<Refusal> {
         let held = self.store.log_store().append_lock_held_ms();
         let busy = held > config.store.os_page_cache_busy_time_out_mills;
         busy.then(|| {
@@ -77,7 +81,8 @@ impl Sends {
         }
     }
 
-    /// Stores the messages of these plans, except for duplicates on topics with `dedup.window`. `R` is the caller's
+    /// Appends `messages`, the messages of `plans` in order, and pushes an outcome for each. On topics with
+    /// `dedup.window`, duplicates are not stored. Returns the messages that were skipped, by index. `R` is the caller's
     /// request, and is not used here.
     pub(crate) async fn append_planned<R>(
         &self,
@@ -89,18 +94,18 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // Look up each message's deduplication window, and remember the half (uncommitted) messages: their transactions
-        // are counted only if they are not skipped.
+        // Look up each message's deduplication window. Also collect the `(index, real topic)` of each transactional
+        // half message, so that it can be counted as a new transaction unless it turns out to be a duplicate.
         let mut windows_ms = Vec::with_capacity(messages.len());
-        let mut halves = Vec::new();
+        let mut half_messages = Vec::new();
         for (_, plan) in plans {
             if plan.dedup_window_ms.is_some() && plan.topic == TRANS_HALF_TOPIC {
-                halves.push((windows_ms.len(), plan.header.topic));
+                half_messages.push((windows_ms.len(), plan.header.topic));
             }
             windows_ms.extend(std::iter::repeat_n(plan.dedup_window_ms, plan.count));
         }
         let skipped = Box::pin(self.dedup.append(messages, &windows_ms, outcomes)).await;
-        for (index, topic) in halves {
+        for (index, topic) in half_messages {
             if !skipped.contains_key(&index) {
                 self.stats.transactions.of(topic).begun();
             }
@@ -108,14 +113,16 @@ impl Sends {
         skipped
     }
 
-    /// Stores messages under one hold of the append lock. Waits for a while if the log has no room yet.
+    /// Appends all messages, normally under one acquisition of the append lock. If the log has no space prepared for
+    /// some of them, waits for up to `ROOM_TIMEOUT` and continues.
     async fn append_all(&self, messages: &[AppendMessage<'_>], outcomes: &mut Vec<AppendOutcome>) {
         loop {
             let rest = messages.get(outcomes.len()..).unwrap_or_default();
             if rest.is_empty() {
                 return;
             }
-            // `append_untold` leaves it to the caller to wake the dispatch and flush threads.
+            // `append_untold` appends without waking the dispatch and flush threads; the connection does that later.
+            // `Waiting` means that it stopped early for lack of space.
             let Appended::Waiting(ticket) = self.store.log_store().append_untold(rest, outcomes)
             else {
                 return;

@@ -63,13 +63,14 @@ pub(crate) struct Plan<'c> {
     pub(crate) sys_flag: i32,
     /// The range of the rewritten properties in the scratch buffer.
     pub(crate) properties: Range<usize>,
-    /// Whether each message of the batch has its own properties in the scratch buffer, with its index for
-    /// deduplication. They are consecutive and of equal length; `properties` is the first.
+    /// Whether each message of the batch gets its own copy of the shared properties, extended by its index in the batch
+    /// for deduplication. The copies are consecutive in the scratch buffer and of equal length; `properties` is the
+    /// first.
     has_batch_indexes: bool,
     /// The queue in the answer to the sender.
     pub(crate) answered_queue_id: i32,
     /// Whether the sender waits for flush and replication (the property `WAIT`).
-    pub(crate) waits: bool,
+    pub(crate) waits_for_store: bool,
     /// Whether the message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
     /// Whether the message is the request of a request-reply call.
@@ -96,7 +97,7 @@ pub(crate) struct Planner<'p> {
     pub(super) last_topic: Option<Arc<TopicConfig>>,
     /// That topic's `dedup.window`.
     pub(super) dedup_window_ms: Option<i64>,
-    /// The last requested topic was just created, or another task is creating it.
+    /// Whether the topic of the current send was just auto-created, by this task or another.
     pub(super) created_topic: bool,
 }
 
@@ -130,7 +131,7 @@ impl Planner<'_> {
             sys_flag: header.sys_flag | multi_tag,
             properties: 0..0,
             answered_queue_id: queue_id,
-            waits: true,
+            waits_for_store: true,
             ordered: false,
             expects_reply: false,
             due_ms: None,
@@ -146,15 +147,17 @@ impl Planner<'_> {
         } else {
             self.plan_single(plan, version, scratch)?
         };
-        // Check the size. A single message to a retry topic is a consumer's retry, which is shrunk instead of refused.
+        // Check the size. A single message to a retry topic is a consumer's retry. Instead of being refused as too
+        // large, it becomes a dead letter with fewer properties.
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
-            Some(group) => self.fit_retry(&mut plan, group, scratch)?,
+            Some(group) => self.dead_letter_if_oversized(&mut plan, group, scratch)?,
             None => self.check_dead_letter_fits(&plan)?,
         }
         Ok(plan)
     }
 
-    /// Refuses a message whose dead letter would not fit into a log file.
+    /// Refuses a message that could not become a dead letter later, because that larger record would not fit into a log
+    /// file.
     fn check_dead_letter_fits(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
         // A dead letter gains the property `RETRY_TOPIC`: name, value and two separators.
         let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
@@ -170,7 +173,7 @@ impl Planner<'_> {
     }
 
     /// Turns a consumer's retry into a dead letter at once if its properties have grown too large to store.
-    fn fit_retry(
+    fn dead_letter_if_oversized(
         &self,
         plan: &mut Plan<'_>,
         group: &str,
@@ -181,18 +184,18 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // Start again from the properties as sent, without the `TRAN_MSG` that a committed message still has, and
-        // shrink them to fit.
+        // Start again from the properties as sent, and shrink them to fit. Remove `TRAN_MSG`, the flag of a half
+        // message, which a message keeps after its transaction is committed.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
-        let rest = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
-        if rest.as_str().len() > MAX_PROPERTIES_LEN {
+        let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
+        if shrunk.as_str().len() > MAX_PROPERTIES_LEN {
             return Err(illegal_message(self.config));
         }
         tracing::warn!(
             group,
             "a message has no room for the properties of a retry: it becomes a dead letter"
         );
-        plan.properties = rewrite(rest.as_str().as_bytes(), &[], scratch)?.text;
+        plan.properties = rewrite(shrunk.as_str().as_bytes(), &[], scratch)?.text;
         plan.due_ms = None;
         self.make_dead_letter(plan, group)
     }
@@ -202,16 +205,16 @@ impl Planner<'_> {
         &self,
         header: &SendMessageRequest<'_>,
         body: &[u8],
-        is_from_sdk: bool,
+        is_from_grpc: bool,
     ) -> Result<(), Refusal> {
-        if is_from_sdk {
+        if is_from_grpc {
             let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
             topic_rules::check_bodies(header.batch, body, limit)?;
         }
         let Some(topic) = self.sends.topics.entry(header.topic) else {
             return Ok(());
         };
-        if is_from_sdk {
+        if is_from_grpc {
             topic_rules::check_queue(&topic, header.queue_id)?;
         }
         match topic.extras.message_type() {
@@ -225,10 +228,10 @@ impl Planner<'_> {
         &mut self,
         header: &SendMessageRequest<'_>,
     ) -> Result<(&TopicConfig, i32), Refusal> {
-        self.check_open()?;
+        self.check_start_time_reached()?;
         let topic = match self.last_topic.take() {
             Some(last) if last.topic_name == header.topic => last,
-            _ => self.topic_of(header)?,
+            _ => self.resolve_topic(header)?,
         };
         let topic = &**self.last_topic.insert(topic);
         let queues = topic.write_queue_nums.max(topic.read_queue_nums);
@@ -266,7 +269,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn check_open(&self) -> Result<(), Refusal> {
+    fn check_start_time_reached(&self) -> Result<(), Refusal> {
         let accepts_from_ms = self.config.broker.start_accept_send_request_time_stamp;
         if self.now_ms < accepts_from_ms {
             return Err(Refusal::error(format!(
@@ -279,7 +282,10 @@ impl Planner<'_> {
 
     /// Looks up or auto-creates the send's topic, and checks that it accepts sends. Also sets `dedup_window_ms` and
     /// `created_topic`.
-    fn topic_of(&mut self, header: &SendMessageRequest<'_>) -> Result<Arc<TopicConfig>, Refusal> {
+    fn resolve_topic(
+        &mut self,
+        header: &SendMessageRequest<'_>,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
         // A topic that is known has a valid name.
         let known = self.sends.topics.with_entry(header.topic, |topic| {
             (topic.base.clone(), dedup::window_ms(&topic.extras))
@@ -307,8 +313,9 @@ impl Planner<'_> {
             ));
         }
         match known {
-            // As in RocketMQ, a topic's permission normally affects only routes. But a topic that the cluster's catalog
-            // has closed or moved away is refused, since nobody would read the message.
+            // As in RocketMQ, a topic's permission normally affects only routes. But in a cluster with a catalog,
+            // permission 0 means that the topic was closed or moved to other brokers. Nobody would read the message, so
+            // refuse it.
             Some(topic) if topic.perm == 0 && self.sends.log.catch_up.has_catalog() => {
                 Err(Refusal::unavailable(
                     RefusalKind::StaleRoute,
@@ -351,13 +358,14 @@ impl Planner<'_> {
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
         if let Some(group) = name::group_of_retry_topic(plan.header.topic) {
-            self.check_retry_limit(&mut plan, group, version)?;
+            self.dead_letter_if_exhausted(&mut plan, group, version)?;
         }
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let mut text = plan.header.properties.unwrap_or_default().as_bytes();
         let mut rewritten = rewrite(text, &[cluster], scratch)?;
-        // A message that already has the `CLUSTER` property was consumed and is being sent again. Turn deduplication
-        // off for it, unless its properties distinguish a deliberate resend from a retried request.
+        // Brokers add `CLUSTER`, so a message that already had it was consumed and is now being sent again. A consumer
+        // may resend identical bytes on purpose, for example to postpone a message twice. So turn deduplication off,
+        // unless a property tells such resends apart.
         if rewritten.has_replaced {
             plan.dedup_window_ms
                 .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
@@ -383,9 +391,10 @@ impl Planner<'_> {
                 plan.answered_queue_id = plan.queue_id;
             }
         }
-        plan.waits = rewritten.waits;
+        plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
-        // A consumer that retries a request is not the client that waits for the reply.
+        // A request-reply message that is sent to a retry topic comes from its consumer, not from the client that waits
+        // for the reply.
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
@@ -405,7 +414,8 @@ impl Planner<'_> {
             (property::REAL_TOPIC, real_topic.as_ref()),
             (property::REAL_QID, real_queue.as_str()),
         ];
-        // Old clients send retried half messages with a delay level. These are ordinary messages.
+        // When an old client retries a committed transactional message, the retry still has the half flag, and also a
+        // delay level. Treat it as an ordinary delayed message.
         let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && rewritten.delay_level > 0;
         if rewritten.is_half && !is_retry {
             refuse_timer(Properties::from_bytes(text), self.now_ms, "a transaction")?;
@@ -413,7 +423,8 @@ impl Planner<'_> {
                 return Err(self.broker_forbidden("transaction message"));
             }
             plan.properties = rewrite(text, &destination, scratch)?.text;
-            // With deduplication, the transaction is counted later, and only if it is stored.
+            // Count the open transaction in the stats. With deduplication this happens later, once the message is known
+            // not to be a duplicate.
             if plan.dedup_window_ms.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
             }
@@ -459,8 +470,9 @@ impl Planner<'_> {
         properties: Properties<'_>,
         scratch: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
-        // Ignore the timer of a message that has just become a dead letter, and of a retry that has already waited
-        // once. A consumer that fails on a timed message sends it on with all its properties.
+        // A consumer that fails on a timed message resends it with its timer properties, but it must not wait a second
+        // time. So ignore the timer if the message has just become a dead letter, or if it is a retry that has
+        // `TIMER_OUT_MS` from its first wait.
         let has_waited = || {
             plan.topic.starts_with(name::RETRY_PREFIX)
                 && properties.get(property::TIMER_OUT_MS).is_some()
@@ -504,7 +516,7 @@ impl Planner<'_> {
     }
 
     /// A message that was sent to a retry topic too often becomes a dead letter.
-    fn check_retry_limit(
+    fn dead_letter_if_exhausted(
         &self,
         plan: &mut Plan<'_>,
         group: &str,
@@ -542,7 +554,7 @@ impl Planner<'_> {
     fn plan_batch<'c>(
         &self,
         mut plan: Plan<'c>,
-        is_from_sdk: bool,
+        is_from_grpc: bool,
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
         let illegal = || illegal_message(self.config);
@@ -553,11 +565,11 @@ impl Planner<'_> {
         let transactional =
             message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE;
         // For gRPC clients the limit applies to the bodies only, and `check_topic_rules` has checked it.
-        let is_too_large = !is_from_sdk && plan.body.len() > limit;
+        let is_too_large = !is_from_grpc && plan.body.len() > limit;
         if is_too_large || transactional || rewritten.delay_level > 0 {
             return Err(illegal());
         }
-        plan.waits = rewritten.waits;
+        plan.waits_for_store = rewritten.waits;
         plan.properties = rewritten.text;
         plan.count = 0;
         if rewritten.is_timed {
@@ -649,8 +661,9 @@ impl Planner<'_> {
     }
 }
 
-/// The properties of a batch that are added to each of its messages. Clients of 5.x give the batch an id, keys and a tag of its
-/// own, which must not replace those of the messages.
+/// The batch's own properties that are added to each of its messages. RocketMQ 5.x clients give a batch its own id,
+/// keys and tag, which must not replace those of the messages. So any property that a message has itself is left out,
+/// except for instructions to the broker.
 fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
     let batch_properties = Properties::new(text);
     let is_for_broker = |name: &str| [property::WAIT, property::DELAY].contains(&name);
@@ -672,7 +685,7 @@ fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
     Cow::Owned(shared.as_str().to_owned())
 }
 
-/// A topic's settings as remarks show them.
+/// Formats a topic's settings for error messages, as RocketMQ does.
 pub(crate) fn topic_text(topic: &TopicConfig) -> String {
     format!(
         "TopicConfig [topicName={}, readQueueNums={}, writeQueueNums={}, perm={}, topicFilterType={}, topicSysFlag={}, order={}]",

@@ -14,9 +14,9 @@ use crate::waiting::invalid_timer_value;
 /// What was found while rewriting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rewritten {
-    /// Where the text lies in the buffer.
+    /// The range of the buffer that holds the rewritten properties.
     pub(crate) text: Range<usize>,
-    /// The sender waits for flush and replica.
+    /// The property `WAIT`: whether the acknowledgement must wait for the flush and for replication.
     pub(crate) waits: bool,
     /// Delay level, 0 for none.
     pub(crate) delay_level: i32,
@@ -51,15 +51,16 @@ pub(crate) fn rewrite(
     let mut priority = None;
     let mut has_replaced = false;
     for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
-        let piece = text.get(start..end).unwrap_or_default();
+        let pair = text.get(start..end).unwrap_or_default();
         start = end + 1;
-        let Some(at) = piece.iter().position(|byte| *byte == NAME_SEPARATOR) else {
+        let Some(at) = pair.iter().position(|byte| *byte == NAME_SEPARATOR) else {
             continue;
         };
-        let name = &piece[..at];
-        let value = &piece[at + 1..];
+        let name = &pair[..at];
+        let value = &pair[at + 1..];
         if name.is_empty() || value.is_empty() {
-            // `WISHES` are the properties that request a delivery time. An empty one is refused instead of dropped.
+            // Drop an empty property, unless it is one of those that request a delivery time (`WISHES`). Then refuse
+            // the message.
             if let Some(timer_name) = WISHES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)
@@ -92,7 +93,7 @@ pub(crate) fn rewrite(
             is_timed = true;
         }
         if overrides.iter().all(|(added, _)| added.as_bytes() != name) {
-            buffer.extend_from_slice(piece);
+            buffer.extend_from_slice(pair);
             buffer.push(PAIR_SEPARATOR);
         } else {
             has_replaced = true;
@@ -104,7 +105,8 @@ pub(crate) fn rewrite(
         buffer.extend_from_slice(value.as_bytes());
         buffer.push(PAIR_SEPARATOR);
     }
-    // No separator after the last pair, as in 4.9.1 and later: it could exceed the length limit.
+    // Remove the separator after the last pair, as RocketMQ 4.9.1 and later do. That byte could push the properties
+    // over their length limit.
     if buffer.len() > begin {
         buffer.pop();
     }

@@ -1,4 +1,6 @@
-//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results.
+//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results. A `Plan`
+//! is the validated send request. Deduplication may *skip* messages instead of appending them; a duplicate is answered
+//! with the id and position of the copy that was stored first.
 
 use minimq_protocol::internal::dedup::Placement;
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
@@ -22,8 +24,9 @@ pub(crate) struct Receipt {
     pub(crate) queue_id: i32,
     pub(crate) queue_offset: i64,
     pub(crate) message_ids: MessageIds,
+    /// The handle with which the producer can cancel a timer message.
     pub(crate) recall_handle: Option<String>,
-    /// Only for a half message.
+    /// Set only for a half message, the uncommitted message of a transaction.
     pub(crate) transaction_id: Option<String>,
     /// The queue and offset of each message. Set only if deduplication found some of them already stored.
     pub(crate) placements: Option<String>,
@@ -32,22 +35,25 @@ pub(crate) struct Receipt {
 #[derive(Debug)]
 pub(crate) enum MessageIds {
     One(OffsetId),
+    /// Comma-separated ids.
     Many(String),
 }
 
 impl Sends {
     /// Builds the receipt of one send. `outcomes` has the results of its messages. `skipped` covers all sends that were
-    /// appended together, and this send's messages start at index `first` in it.
+    /// appended together, and this send's messages start at `first_index` in it.
     #[inline]
     pub(crate) fn receipt(
         &self,
         plan: &Plan<'_>,
         outcomes: &[AppendOutcome],
-        first: usize,
+        first_index: usize,
         skipped: &Skipped,
     ) -> Result<Receipt, Refusal> {
         // Deduplication refuses a send as a whole, so its first skipped message tells whether it was refused.
-        let skip = skipped.range(first..first + outcomes.len()).next();
+        let skip = skipped
+            .range(first_index..first_index + outcomes.len())
+            .next();
         if let Some((_, Skip::Refused(refusal))) = skip {
             return Err(refusal.clone());
         }
@@ -55,7 +61,7 @@ impl Sends {
             .map_err(|error| append_refusal(&self.store, &self.log.config(), &error))?;
         if skip.is_some() {
             receipt.use_first_copies(&self.identity, outcomes, |index| {
-                skipped.get(&(first + index))
+                skipped.get(&(first_index + index))
             });
         }
         Ok(receipt)
@@ -126,29 +132,32 @@ impl Receipt {
         let mut ids = Vec::new();
         let mut placements = Vec::new();
         let mut end = 0;
-        for (index, position) in outcomes.iter().flatten().enumerate() {
+        for (index, appended) in outcomes.iter().flatten().enumerate() {
             let mut id = OffsetId {
                 host: broker.store_host,
-                physical_offset: position.physical_offset.get(),
+                physical_offset: appended.physical_offset.get(),
             };
             let mut placement = Placement {
                 queue_id: self.queue_id,
-                queue_offset: position.queue_offset.get(),
+                queue_offset: appended.queue_offset.get(),
                 first_key: None,
             };
-            if let Some(Skip::Duplicate(first)) = skip_of(index) {
-                id = first.id;
-                placement.queue_id = first.queue_id;
-                placement.first_key = Some(&first.unique_key);
+            if let Some(Skip::Duplicate(original)) = skip_of(index) {
+                id = original.id;
+                placement.queue_id = original.queue_id;
+                placement.first_key = Some(&original.unique_key);
             }
             ids.push(id.to_string());
             placements.push(placement.to_string());
-            end = end.max(position.end().get());
+            end = end.max(appended.end().get());
         }
         // The answer's own fields describe the first message. A batch has no recall handle.
-        if let Some(Skip::Duplicate(first)) = skip_of(0) {
-            self.queue_id = first.queue_id;
-            self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);
+        if let Some(Skip::Duplicate(original)) = skip_of(0) {
+            self.queue_id = original.queue_id;
+            self.recall_handle = original
+                .recall_handle
+                .clone()
+                .filter(|_| outcomes.len() == 1);
         }
         self.message_ids = MessageIds::Many(ids.join(","));
         self.placements = Some(placements.join(","));

@@ -1,5 +1,6 @@
-//! The checks of a send that RocketMQ leaves to its proxy. Here the broker makes them, because what a proxy knows of a topic may
-//! be out of date.
+//! Validates a send: that the queue is writable, the bodies are within the size limit, and the messages have the
+//! topic's type. RocketMQ makes these checks in its gRPC proxy. Here the broker makes them, because the proxy's cached
+//! topic settings may be stale.
 
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::code::response;
@@ -38,26 +39,30 @@ pub(super) fn check_bodies(is_batch: bool, body: &[u8], limit: usize) -> Result<
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::BodyTooLarge))
 }
 
-/// Refuses a send unless each of its messages has the type of the attribute `message.type`.
+/// Refuses a send unless each of its messages has the type `required`, the value of the topic's attribute
+/// `message.type`.
 pub(super) fn check_type(
     required: &str,
     header: &SendMessageRequest<'_>,
     body: &[u8],
 ) -> Result<(), Refusal> {
     let topic = header.topic;
-    // Consumers send their retries themselves, with the properties of the original.
-    let is_group_topic =
+    // Retry and dead-letter topics accept every type, because consumers send failed messages there with their original
+    // properties.
+    let is_retry_or_dlq_topic =
         topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX);
-    if is_group_topic || ["MIXED", "UNSPECIFIED"].contains(&required) {
+    if is_retry_or_dlq_topic || ["MIXED", "UNSPECIFIED"].contains(&required) {
         return Ok(());
     }
-    let header_type = MessageType::of(Properties::new(header.properties.unwrap_or_default()));
+    let header_type =
+        MessageType::from_properties(Properties::new(header.properties.unwrap_or_default()));
     let is_wrong = |found: &MessageType| found.name() != required;
     let wrong = if header.batch {
         batch::records(body)
             .map_while(Result::ok)
             .map(|record| {
-                MessageType::of(Properties::from_bytes(record.properties)).max(header_type)
+                MessageType::from_properties(Properties::from_bytes(record.properties))
+                    .max(header_type)
             })
             .find(is_wrong)
     } else {
@@ -84,7 +89,7 @@ enum MessageType {
 }
 
 impl MessageType {
-    fn of(properties: Properties<'_>) -> Self {
+    fn from_properties(properties: Properties<'_>) -> Self {
         let is_at_least = |value: &str, min| value.parse::<i32>().is_ok_and(|number| number >= min);
         let types = properties.iter().map(|(name, value)| match name {
             property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,

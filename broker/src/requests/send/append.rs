@@ -38,7 +38,7 @@ pub(crate) async fn append_collected(
         to_forward: &mut session.forwarded,
         pending_queues: &mut collected.pending_queues,
     };
-    if let Some(refusal) = broker.sends.busy(&config) {
+    if let Some(refusal) = broker.sends.refusal_if_busy(&config) {
         for request in &requests {
             responder.refuse_or_forward(request, &refusal);
         }
