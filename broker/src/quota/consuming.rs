@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::meter::{Exceeded, Meter, check_all};
-use super::{Key, Owner, Quotas};
+use super::{Owner, QuotaKind, Quotas};
 
 /// One answer gets at most the per-second limit divided by this, so that queues and consumers share the quota fairly.
 const GRANTS_PER_SECOND: i64 = 10;
@@ -35,8 +35,8 @@ impl Quotas {
         requested: usize,
     ) -> Result<Option<Grant>, Exceeded> {
         let meters = [
-            self.meter(Owner::Group, group, Key::ConsumeRate),
-            account.and_then(|account| self.meter(Owner::Account, account, Key::ConsumeRate)),
+            self.meter(Owner::Group, group, QuotaKind::ConsumeRate),
+            account.and_then(|account| self.meter(Owner::Account, account, QuotaKind::ConsumeRate)),
         ];
         let Some(limit) = meters.iter().flatten().map(|meter| meter.limit()).min() else {
             return Ok(None);

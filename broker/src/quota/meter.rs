@@ -1,4 +1,4 @@
-//! The token bucket of one quota, and its counters.
+//! The token bucket of one quota, and its counters (`Meter`), and the error for a quota that is used up (`Exceeded`).
 //!
 //! A request passes whenever the balance is not negative, and may leave a debt. So a batch that is larger than the bucket gets
 //! through, and small requests do not starve large ones.
@@ -13,33 +13,36 @@ use tokio::time::Instant;
 
 use crate::base::{Mutex, Refusal};
 
-use super::{Key, Owner};
+use super::{Owner, QuotaKind};
 
-/// The bucket holds the tokens of this much time. A burst can so exceed the limit, by 2.5 % over ten seconds.
+/// The bucket's capacity is the tokens of this much time. A burst can therefore exceed the limit by 2.5 %, averaged
+/// over ten seconds.
 const BURST: Duration = Duration::from_millis(250);
 /// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Meter {
+    /// The kind of entity that has the quota. `name` is that entity's name.
     owner: Owner,
     name: String,
-    pub(super) key: Key,
+    /// What is limited: messages sent, bytes sent, or messages consumed.
+    pub(super) key: QuotaKind,
     bucket: Mutex<Bucket>,
 }
 
 #[derive(Debug)]
 struct Bucket {
-    /// Per second, at least 1.
+    /// Tokens per second, at least 1.
     limit: i64,
     balance: f64,
-    refilled: Instant,
+    refilled_at: Instant,
     used: i64,
     /// The usage in each second, the current second first.
     recent: [i64; RATE_SECONDS + 1],
-    second_began: Instant,
-    limited: i64,
-    dropped: i64,
+    current_second_start: Instant,
+    limited_requests: i64,
+    dropped_oneway_sends: i64,
     last_limited: Option<Instant>,
 }
 
@@ -52,14 +55,14 @@ impl Bucket {
         self.balance = (self.balance + amount).min(capacity(self.limit));
     }
 
-    fn advance(&mut self, now: Instant) {
-        // Another thread may have come first with a later time.
-        let now = now.max(self.refilled);
-        self.add((now - self.refilled).as_secs_f64() * self.limit as f64);
-        self.refilled = now;
-        let seconds = (now - self.second_began).as_secs();
+    fn refill(&mut self, now: Instant) {
+        // `now` was read before locking, so another thread may already have refilled up to a later time.
+        let now = now.max(self.refilled_at);
+        self.add((now - self.refilled_at).as_secs_f64() * self.limit as f64);
+        self.refilled_at = now;
+        let seconds = (now - self.current_second_start).as_secs();
         if seconds > 0 {
-            self.second_began += Duration::from_secs(seconds);
+            self.current_second_start += Duration::from_secs(seconds);
             let passed = self.recent.len().min(seconds as usize);
             self.recent.rotate_right(passed);
             self.recent[..passed].fill(0);
@@ -68,16 +71,16 @@ impl Bucket {
 }
 
 impl Meter {
-    pub(super) fn new(owner: Owner, name: &str, key: Key, limit: i64, now: Instant) -> Self {
+    pub(super) fn new(owner: Owner, name: &str, key: QuotaKind, limit: i64, now: Instant) -> Self {
         let bucket = Bucket {
             limit,
             balance: capacity(limit),
-            refilled: now,
+            refilled_at: now,
             used: 0,
             recent: Default::default(),
-            second_began: now,
-            limited: 0,
-            dropped: 0,
+            current_second_start: now,
+            limited_requests: 0,
+            dropped_oneway_sends: 0,
             last_limited: None,
         };
         Self {
@@ -102,9 +105,9 @@ impl Meter {
     }
 
     /// How long it takes to pay the debt, if there is one.
-    fn wait(&self, now: Instant) -> Option<Duration> {
+    fn time_to_repay_debt(&self, now: Instant) -> Option<Duration> {
         let mut bucket = self.bucket.lock();
-        bucket.advance(now);
+        bucket.refill(now);
         (bucket.balance < 0.0)
             .then(|| Duration::from_secs_f64(-bucket.balance / bucket.limit as f64))
     }
@@ -114,7 +117,7 @@ impl Meter {
         self.bucket.lock().balance -= amount as f64;
     }
 
-    /// Returns the `reserved` tokens and takes the `used` ones.
+    /// Refunds the `reserved` tokens, and charges the `used` ones.
     pub(super) fn settle(&self, reserved: usize, used: usize) {
         let mut bucket = self.bucket.lock();
         bucket.add(reserved as f64 - used as f64);
@@ -128,12 +131,12 @@ impl Meter {
         usage.name = self.name.clone();
         usage.quota = self.key.attribute().key.to_owned();
         let mut bucket = self.bucket.lock();
-        bucket.advance(now);
+        bucket.refill(now);
         usage.limit = bucket.limit;
         usage.rate = bucket.recent[1..].iter().sum::<i64>() as f64 / RATE_SECONDS as f64;
         usage.used = bucket.used;
-        usage.limited = bucket.limited;
-        usage.dropped = bucket.dropped;
+        usage.limited = bucket.limited_requests;
+        usage.dropped = bucket.dropped_oneway_sends;
         usage.limited_ago_ms = bucket
             .last_limited
             .map(|last| (now - last).as_millis() as i64);
@@ -146,7 +149,7 @@ pub(super) fn check_all(meters: &[Option<Arc<Meter>>], now: Instant) -> Result<(
     let waits = meters
         .iter()
         .flatten()
-        .filter_map(|meter| Some((meter, meter.wait(now)?)));
+        .filter_map(|meter| Some((meter, meter.time_to_repay_debt(now)?)));
     match waits.max_by_key(|(_, wait)| *wait) {
         Some((meter, wait)) => Err(Exceeded {
             meter: meter.clone(),
@@ -167,13 +170,13 @@ impl Exceeded {
     /// Counts a request that is refused or delayed.
     pub(crate) fn count_limited(&self) {
         let mut bucket = self.meter.bucket.lock();
-        bucket.limited += 1;
+        bucket.limited_requests += 1;
         bucket.last_limited = Some(Instant::now());
     }
 
     /// Counts a refused one-way send, whose sender gets no answer.
     pub(crate) fn count_dropped(&self) {
-        self.meter.bucket.lock().dropped += 1;
+        self.meter.bucket.lock().dropped_oneway_sends += 1;
     }
 
     /// The wait, rounded up.
@@ -212,11 +215,14 @@ mod tests {
             (1 << 20, 1024, 20),
         ] {
             let created = Instant::now();
-            let meter = Meter::new(Owner::Topic, "T", Key::SendRate, limit, created);
+            let meter = Meter::new(Owner::Topic, "T", QuotaKind::SendRate, limit, created);
             // A long rest must not add to the burst.
             let begin = created + 3600 * SECOND;
             for ms in (0..10_000).step_by(every_ms) {
-                while meter.wait(begin + Duration::from_millis(ms)).is_none() {
+                while meter
+                    .time_to_repay_debt(begin + Duration::from_millis(ms))
+                    .is_none()
+                {
                     meter.settle(0, amount);
                 }
             }
@@ -231,14 +237,14 @@ mod tests {
     #[test]
     fn a_debt_is_paid_by_time_by_an_unused_reservation_or_by_a_new_limit() {
         let now = Instant::now();
-        let meter = Meter::new(Owner::Group, "G", Key::ConsumeRate, 4, now);
+        let meter = Meter::new(Owner::Group, "G", QuotaKind::ConsumeRate, 4, now);
         meter.reserve(41);
-        assert_eq!(meter.wait(now), Some(10 * SECOND));
-        assert_eq!(meter.wait(now + SECOND), Some(9 * SECOND));
+        assert_eq!(meter.time_to_repay_debt(now), Some(10 * SECOND));
+        assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(9 * SECOND));
         meter.settle(41, 21);
         meter.set_limit(4);
-        assert_eq!(meter.wait(now + SECOND), Some(4 * SECOND));
+        assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(4 * SECOND));
         meter.set_limit(i64::MAX);
-        assert_eq!(meter.wait(now + SECOND), None);
+        assert_eq!(meter.time_to_repay_debt(now + SECOND), None);
     }
 }

@@ -1,6 +1,6 @@
-//! Rate limits for topics, groups and accounts. The limits are stored as attributes of their owners, while usage is
-//! tracked only in this broker's memory. `meter` is the token bucket of one quota, `sending` applies quotas to sends,
-//! and `consuming` to pulls and receives.
+//! Rate limits for topics, consumer groups and accounts (the quota's "owner"). A limit is an attribute of its owner in
+//! the broker's metadata tables, while usage is tracked only in this broker's memory. `meter` is the token bucket of
+//! one quota, `sending` applies quotas to sends, and `consuming` to pull and POP requests.
 
 mod consuming;
 mod meter;
@@ -28,13 +28,13 @@ const MAX_ACCOUNTS: usize = 10_000;
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum QuotaKind {
     SendRate,
     SendBytes,
     ConsumeRate,
 }
 
-impl Key {
+impl QuotaKind {
     const ALL: [Self; 3] = [Self::SendRate, Self::SendBytes, Self::ConsumeRate];
 
     fn attribute(self) -> Attribute {
@@ -50,8 +50,9 @@ type MetersByName = HashMap<String, Arc<Meter>>;
 
 /// The quotas of a broker.
 pub(crate) struct Quotas {
+    /// Gives access to the metadata tables, and writes their changes to the commit log.
     log: Arc<Log>,
-    meters: RwLock<HashMap<(Owner, Key), MetersByName>>,
+    meters: RwLock<HashMap<(Owner, QuotaKind), MetersByName>>,
 }
 
 impl Quotas {
@@ -62,9 +63,9 @@ impl Quotas {
         }
     }
 
-    fn limit(&self, owner: Owner, name: &str, key: Key) -> Option<i64> {
+    fn limit(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<i64> {
         let tables = self.log.tables();
-        let attribute = key.attribute();
+        let attribute = kind.attribute();
         let limit = match owner {
             Owner::Topic => tables
                 .topics
@@ -74,23 +75,23 @@ impl Quotas {
                 .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
             Owner::Account => tables.account_quotas.limit(name, attribute.key),
         };
-        // Ignore invalid limits: a slave does not validate the tables that it copies from a master without a metadata
-        // journal.
+        // A limit of 0 or less counts as no quota. A slave can have such a value: if its master does not replicate
+        // metadata through the commit log, the slave copies the tables without validating them.
         limit.filter(|limit| *limit > 0)
     }
 
     /// The meter of a quota, with the limit that the tables have now. `None`: there is no such quota.
-    fn meter(&self, owner: Owner, name: &str, key: Key) -> Option<Arc<Meter>> {
-        let limit = self.limit(owner, name, key)?;
+    fn meter(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<Arc<Meter>> {
+        let limit = self.limit(owner, name, kind)?;
         let known = self
             .meters
             .read()
-            .get(&(owner, key))
+            .get(&(owner, kind))
             .and_then(|meters| meters.get(name).cloned());
         let meter = known.unwrap_or_else(|| {
-            let new = Arc::new(Meter::new(owner, name, key, limit, Instant::now()));
+            let new = Arc::new(Meter::new(owner, name, kind, limit, Instant::now()));
             let mut all = self.meters.write();
-            let meters = all.entry((owner, key)).or_default();
+            let meters = all.entry((owner, kind)).or_default();
             meters.entry(name.to_owned()).or_insert(new).clone()
         });
         meter.set_limit(limit);
@@ -100,10 +101,10 @@ impl Quotas {
     /// Frees the meters of quotas that no longer exist.
     pub(crate) fn forget_removed(&self) {
         let all = self.meters.read().clone();
-        for ((owner, key), meters) in all {
+        for ((owner, kind), meters) in all {
             for name in meters.keys() {
-                if self.limit(owner, name, key).is_none()
-                    && let Some(meters) = self.meters.write().get_mut(&(owner, key))
+                if self.limit(owner, name, kind).is_none()
+                    && let Some(meters) = self.meters.write().get_mut(&(owner, kind))
                 {
                     meters.remove(name);
                 }
@@ -132,15 +133,16 @@ impl Quotas {
         let mut all = Vec::new();
         for (owner, names) in owners {
             for name in names.iter().filter(|name| is_visible(owner, name)) {
-                let meters = Key::ALL
+                let meters = QuotaKind::ALL
                     .into_iter()
-                    .filter_map(|key| self.meter(owner, name, key));
+                    .filter_map(|kind| self.meter(owner, name, kind));
                 all.extend(meters.map(|meter| meter.usage(Instant::now())));
             }
         }
         all
     }
 
+    /// Fails if giving `account` a quota would exceed `MAX_ACCOUNTS`.
     pub(crate) fn check_room_for(&self, account: &str) -> Result<(), Refusal> {
         let table = &self.log.tables().account_quotas;
         if !table.has_room_for(account, MAX_ACCOUNTS) {
@@ -151,7 +153,8 @@ impl Quotas {
         Ok(())
     }
 
-    /// Changes the quotas of an account. In `changes`, `+key` sets and `-key` removes a quota.
+    /// Changes the quotas of an account. In `changes`, `+key` sets and `-key` removes a quota. The caller uses the
+    /// result to wait until the change is fsynced and replicated.
     pub(crate) fn change_account(
         &self,
         account: &str,

@@ -9,7 +9,7 @@ use minimq_protocol::header::SendMessageRequest;
 use tokio::time::Instant;
 
 use super::meter::{Exceeded, Meter, check_all};
-use super::{Key, Owner, Quotas};
+use super::{Owner, QuotaKind, Quotas};
 
 /// Bytes of each message's properties that are not charged, because client libraries add some properties automatically.
 const FREE_PROPERTY_BYTES: usize = 512;
@@ -30,10 +30,10 @@ impl Quotas {
         let topic_meter = |key| has_attributes.then(|| self.meter(Owner::Topic, topic, key))?;
         let account_meter = |key| self.meter(Owner::Account, account?, key);
         let meters = [
-            topic_meter(Key::SendRate),
-            topic_meter(Key::SendBytes),
-            account_meter(Key::SendRate),
-            account_meter(Key::SendBytes),
+            topic_meter(QuotaKind::SendRate),
+            topic_meter(QuotaKind::SendBytes),
+            account_meter(QuotaKind::SendRate),
+            account_meter(QuotaKind::SendBytes),
         ];
         meters
             .iter()
@@ -50,7 +50,7 @@ impl SendQuotas {
     /// Counts a valid send of `count` messages.
     pub(crate) fn charge(&self, header: &SendMessageRequest<'_>, body: &[u8], count: usize) {
         for meter in self.0.iter().flatten() {
-            let amount = if meter.key == Key::SendBytes {
+            let amount = if meter.key == QuotaKind::SendBytes {
                 counted_bytes(header, body)
             } else {
                 count
