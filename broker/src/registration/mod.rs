@@ -51,7 +51,7 @@ const MAX_UNCOMPRESSED_LEN: usize = 8 << 20;
 
 /// The topics and filter servers of a registration, encoded.
 #[derive(Clone)]
-struct Body {
+struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
@@ -67,6 +67,8 @@ pub(crate) struct Registrar {
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) filter_servers: Arc<FilterServerRegistry>,
+    /// Counts topic changes, and records which the name servers know. Its method `changed` requests a full
+    /// registration.
     pub(crate) registration: Arc<Registration>,
     pub(crate) role: Arc<Role>,
     pub(crate) master: Arc<Master>,
@@ -129,22 +131,22 @@ impl Registrar {
         let _registering = self.registering.lock().await;
         let mut calls = JoinSet::new();
         self.register_changes(&mut calls).await;
-        // A name server may handle the requests of one connection on several threads. Only its answer shows that a registration
-        // can no longer overtake the unregistration.
+        // The broker is stopping and will unregister next. A name server may handle one connection's requests out of
+        // order, so a registration still in flight could undo the unregistration. Wait for the answers first.
         let answered = async { while calls.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(LAST_ANSWERS_TIMEOUT, answered).await;
         calls.shutdown().await;
     }
 
-    /// Sends registrations until the broker stops. Changes of the topics are numbered, and the start counts as the
-    /// first. Each name server gets the changes that it lacks when it has answered its previous call.
+    /// Sends registrations until the broker stops. Topic changes are numbered, starting with the broker's startup. Each
+    /// name server has at most one call in flight, and its next call carries the changes that it lacks.
     async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, CallOutcome)>) {
         let mut servers = NameServers::default();
         // The name servers for which a task in `reconnects` watches the connection.
         let mut watched = BTreeSet::new();
         let mut reconnects = JoinSet::new();
         let mut last_period = Instant::now();
-        servers.set(name_servers_of(&self.config.get()));
+        servers.set_configured(name_servers_of(&self.config.get()));
         loop {
             // Wait for the role, on which the registered `brokerId` depends.
             if self
@@ -159,8 +161,8 @@ impl Registrar {
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.total_count, now) {
-                // Send only the changed topics if the server accepts that and they are still known. An empty list
-                // stands for the whole table.
+                // Send only the changed topics if the server supports that and the list of recent changes still has
+                // them all. An empty list stands for the whole table.
                 let topics = missing_changes.and_then(|count| recent.last(count));
                 calls.spawn(self.clone().send_registrations(
                     server,
@@ -190,11 +192,12 @@ impl Registrar {
                     servers.mark_unregistered(&server);
                 }
                 () = self.registration.changed.notified() => {}
-                () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
+                () = self.settings_changed.notified() => servers.set_configured(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
-                    // `changed` forces a full registration. That is also needed while message expiry is suspended over
-                    // a doubtful clock, since only its answer carries the name server's time.
+                    // Register in full if that is configured, or if message expiry is suspended because the local clock
+                    // is in doubt. Resuming expiry needs the name server's time, which only a registration's answer
+                    // carries.
                     if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
@@ -253,12 +256,12 @@ impl Registrar {
         futures_util::future::join_all(calls).await
     }
 
-    /// Sends a name server these topics one by one; without any, the whole table.
+    /// Registers these topics one by one at a name server, or the whole table if `topics` is empty.
     async fn send_registrations(
         self: Arc<Self>,
         server: String,
         mut topics: Vec<Arc<TopicConfig>>,
-        full_body: Arc<OnceCell<Body>>,
+        full_body: Arc<OnceCell<EncodedRegistration>>,
     ) -> (String, CallOutcome) {
         loop {
             let outcome = self
@@ -280,7 +283,7 @@ impl Registrar {
         self: &Arc<Self>,
         server: &str,
         topic: Option<Arc<TopicConfig>>,
-        full_body: &OnceCell<Body>,
+        full_body: &OnceCell<EncodedRegistration>,
     ) -> CallOutcome {
         // Uses the present state of the topic, so that a deleted topic does not come back.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
@@ -324,7 +327,8 @@ impl Registrar {
         self.registration.record_result(server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();
-        // With configured roles, a full registration may have displaced another running master of the same name.
+        // Without elections, two brokers can be configured as master under one name. Check whether this registration
+        // has displaced such a broker.
         if topic.is_none() && !self.role.uses_elections() {
             self.tasks.spawn(async move {
                 registrar
@@ -357,7 +361,7 @@ impl Registrar {
         registered: Option<&TopicConfig>,
         ordered: &BTreeMap<String, String>,
     ) {
-        let differs =
+        let has_wrong_order_flag =
             |topic: &Arc<TopicConfig>| topic.order != ordered.contains_key(&topic.topic_name);
         let mut topics = match registered {
             Some(topic) => self
@@ -367,7 +371,7 @@ impl Registrar {
                 .collect::<Vec<_>>(),
             None => self.topics.snapshot().1,
         };
-        topics.retain(differs);
+        topics.retain(has_wrong_order_flag);
         if topics.is_empty() {
             return;
         }
@@ -377,7 +381,7 @@ impl Registrar {
             let current = topics
                 .iter()
                 .filter_map(|topic| self.topics.get(&topic.topic_name))
-                .filter(differs);
+                .filter(has_wrong_order_flag);
             let changed = current.map(|topic| TopicConfig {
                 order: !topic.order,
                 ..(*topic).clone()
@@ -393,7 +397,7 @@ impl Registrar {
 
     /// Builds a registration's body. Restricts the topics by `brokerPermission`, and further if the broker set is being
     /// taken out of service. Compresses the body if that is configured or it is too long.
-    fn encode(&self, mut topics: FullTopicTable) -> Body {
+    fn encode(&self, mut topics: FullTopicTable) -> EncodedRegistration {
         let config = self.config.to_arc();
         // A single topic is not compressed.
         let wants_compression =
@@ -410,14 +414,14 @@ impl Registrar {
         let plain = plain.filter(|bytes| bytes.len() <= MAX_UNCOMPRESSED_LEN);
         let is_compressed = plain.is_none();
         let bytes = plain.unwrap_or_else(|| body.to_compressed());
-        Body {
+        EncodedRegistration {
             crc: body_crc(&bytes),
             bytes: bytes.into(),
             is_compressed,
         }
     }
 
-    fn register(&self, server: &str, body: Body) -> Call<RegistrationAnswer> {
+    fn register(&self, server: &str, body: EncodedRegistration) -> Call<RegistrationAnswer> {
         let identity = &self.identity;
         let address = self.identity.address_in_routes(&self.config.get());
         let header = RegisterBrokerRequest {

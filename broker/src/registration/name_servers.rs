@@ -1,6 +1,9 @@
-//! Schedules a broker's registrations. Changes of its topics are numbered; this file tracks the last change that each
-//! name server was sent, when to retry, and which name servers are responsive enough for a change to wait for them. It
-//! makes no calls and reads no clock.
+//! Schedules a broker's registrations with the name servers. Changes of the broker's topics are numbered. A
+//! registration carries either the whole topic table or, if the name server accepts that, a single changed topic.
+//!
+//! A request that changes a topic is answered only after the responsive name servers have the change. This file tracks
+//! the last change that each name server was sent, when to retry, and which servers are responsive. It makes no calls
+//! and reads no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,10 +12,12 @@ use tokio::time::Instant;
 
 use crate::metadata::REGISTRATION_WAIT;
 
-/// How long a change waits for a name server that has never answered, as at startup. Longer than the usual wait.
+/// How long a change waits for a name server that has never answered, as at startup. Longer than the usual
+/// `REGISTRATION_WAIT`.
 pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Seconds until a name server that did not answer is called again. After these, the periodic registration does it.
+/// The backoffs before a name server that did not answer is called again. When they are used up, only the periodic
+/// registration retries.
 const RETRY_BACKOFF_SECS: [u64; 4] = [1, 2, 4, 8];
 
 /// The configured name servers.
@@ -25,12 +30,12 @@ struct NameServer {
     last_sent_change: u64,
     in_flight: Option<Call>,
     /// The server did not answer in time: changes do not wait for it until it answers again.
-    is_silent: bool,
+    is_unresponsive: bool,
     /// The server has answered a registration before.
     has_answered: bool,
     accepts_single_topic: bool,
     /// Number of unanswered calls in a row.
-    missed: usize,
+    consecutive_misses: usize,
     /// When the server is called again even without a change.
     retry_at: Option<Instant>,
 }
@@ -39,7 +44,7 @@ struct NameServer {
 struct Call {
     started: Instant,
     /// Number of the last change that the call contains.
-    changes: u64,
+    latest_change: u64,
 }
 
 impl NameServer {
@@ -50,7 +55,7 @@ impl NameServer {
         } else {
             FIRST_ANSWER_TIMEOUT
         };
-        let call = self.in_flight.as_ref().filter(|_| !self.is_silent)?;
+        let call = self.in_flight.as_ref().filter(|_| !self.is_unresponsive)?;
         Some(call.started + timeout)
     }
 }
@@ -70,30 +75,31 @@ pub(super) enum CallOutcome {
 
 impl NameServers {
     /// Sets the list of configured name servers.
-    pub(super) fn set(&mut self, names: Vec<String>) {
+    pub(super) fn set_configured(&mut self, names: Vec<String>) {
         self.0.retain(|name, _| names.contains(name));
         for name in names {
             self.0.entry(name).or_default();
         }
     }
 
-    /// The name servers to call now: those without a running call that lack changes or are due for a retry. For each,
-    /// how many changes it lacks; `None` if it needs the whole table anyway.
+    /// Marks calls as started, and returns the name servers to call: those without a running call that lack changes or
+    /// are due for a retry. Each comes with the number of changes that it lacks, or `None` if it needs the whole table
+    /// anyway.
     pub(super) fn start_due_calls(
         &mut self,
-        changes: u64,
+        latest_change: u64,
         now: Instant,
     ) -> Vec<(String, Option<u64>)> {
         let mut called = Vec::new();
         for (name, server) in &mut self.0 {
             let is_due = server.retry_at.is_some_and(|at| at <= now);
-            if server.in_flight.is_none() && (server.last_sent_change < changes || is_due) {
+            if server.in_flight.is_none() && (server.last_sent_change < latest_change || is_due) {
                 server.retry_at = None;
                 server.in_flight = Some(Call {
                     started: now,
-                    changes,
+                    latest_change,
                 });
-                let missing = changes - server.last_sent_change;
+                let missing = latest_change - server.last_sent_change;
                 called.push((name.clone(), server.accepts_single_topic.then_some(missing)));
             }
         }
@@ -108,21 +114,21 @@ impl NameServers {
         let Some(call) = server.in_flight.take() else {
             return;
         };
-        server.is_silent = outcome == CallOutcome::NoAnswer;
+        server.is_unresponsive = outcome == CallOutcome::NoAnswer;
         server.accepts_single_topic = outcome
             == CallOutcome::Answered {
                 accepts_single_topic: true,
             };
-        server.has_answered |= !server.is_silent;
-        if server.is_silent {
-            let backoff = RETRY_BACKOFF_SECS.get(server.missed);
+        server.has_answered |= !server.is_unresponsive;
+        if server.is_unresponsive {
+            let backoff = RETRY_BACKOFF_SECS.get(server.consecutive_misses);
             server.retry_at = backoff.map(|seconds| now + Duration::from_secs(*seconds));
-            server.missed += 1;
+            server.consecutive_misses += 1;
         } else {
-            server.missed = 0;
+            server.consecutive_misses = 0;
         }
         if outcome != CallOutcome::SingleTopicRefused {
-            server.last_sent_change = call.changes;
+            server.last_sent_change = call.latest_change;
         }
     }
 
@@ -134,16 +140,17 @@ impl NameServers {
         }
     }
 
-    /// Number of the last change that all responsive name servers were sent; `changes` if none is responsive.
-    pub(super) fn sent_to_all(&mut self, changes: u64, now: Instant) -> u64 {
+    /// Marks the name servers whose answer is overdue as unresponsive. Then returns the last change that all responsive
+    /// ones were sent, or `latest_change` if none is responsive.
+    pub(super) fn sent_to_all(&mut self, latest_change: u64, now: Instant) -> u64 {
         for server in self.0.values_mut() {
-            server.is_silent |= server.wait_deadline().is_some_and(|at| at <= now);
+            server.is_unresponsive |= server.wait_deadline().is_some_and(|at| at <= now);
         }
-        let responsive = self.0.values().filter(|server| !server.is_silent);
+        let responsive = self.0.values().filter(|server| !server.is_unresponsive);
         responsive
             .map(|server| server.last_sent_change)
             .min()
-            .unwrap_or(changes)
+            .unwrap_or(latest_change)
     }
 
     /// When the next retry is due, or the wait for an answer times out.
@@ -166,7 +173,7 @@ mod tests {
 
     fn servers(names: &[&str]) -> NameServers {
         let mut servers = NameServers::default();
-        servers.set(names.iter().map(ToString::to_string).collect());
+        servers.set_configured(names.iter().map(ToString::to_string).collect());
         servers
     }
 
@@ -231,26 +238,26 @@ mod tests {
         let mut servers = servers(&["a"]);
         let mut now = Instant::now();
         // The second outage starts with the shortest pause again.
-        for changes in [1, 3] {
-            assert_eq!(names(servers.start_due_calls(changes, now)), "a");
+        for latest_change in [1, 3] {
+            assert_eq!(names(servers.start_due_calls(latest_change, now)), "a");
             for seconds in [1, 2, 4, 8] {
                 servers.finish_call("a", CallOutcome::NoAnswer, now);
-                assert_eq!(names(servers.start_due_calls(changes, now)), "");
+                assert_eq!(names(servers.start_due_calls(latest_change, now)), "");
                 now += Duration::from_secs(seconds);
                 assert_eq!(servers.next_deadline(), Some(now));
                 assert_eq!(
-                    servers.start_due_calls(changes, now),
+                    servers.start_due_calls(latest_change, now),
                     [("a".to_owned(), None)]
                 );
                 assert_eq!(
-                    servers.sent_to_all(changes, now),
-                    changes,
+                    servers.sent_to_all(latest_change, now),
+                    latest_change,
                     "nobody waits for it"
                 );
             }
             servers.finish_call("a", CallOutcome::NoAnswer, now);
             assert_eq!(servers.next_deadline(), None);
-            assert_eq!(names(servers.start_due_calls(changes + 1, now)), "a");
+            assert_eq!(names(servers.start_due_calls(latest_change + 1, now)), "a");
             servers.finish_call("a", TAKES_PARTS, now);
             assert_eq!(servers.next_deadline(), None);
         }
