@@ -134,7 +134,7 @@ async fn maintain_journal(broker: Arc<Broker>) {
 async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
     broker
         .stopping
-        .run_until_cancelled(check.repeat(&broker.registration))
+        .run_until_cancelled(check.compare_repeatedly(&broker.registration))
         .await;
 }
 

@@ -38,8 +38,8 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     body.held_bytes = status.held_bytes;
     body.local_hours = broker.config.get().store.file_reserved_time;
 
-    // Each source overrides the previous one: the commit log's retention, the topics' `reserve.time`, and the retention
-    // of archived topics.
+    // Find each topic's retention in hours. Later sources override earlier ones: the commit log's default (only for a
+    // topic named in the request), the topic's attribute `reserve.time`, and the retention that the archiver applies.
     let mut hours_by_topic = BTreeMap::new();
     hours_by_topic.extend(
         header
@@ -80,7 +80,7 @@ fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> 
     Ok(first_times.into_iter().min())
 }
 
-/// Verifies the archived data, continuing after `header.after` (code 31072).
+/// Verifies the archived data (code 31072). `header.after` continues from where an earlier answer stopped.
 pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: VerifyArchiveRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;
@@ -89,11 +89,11 @@ pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(verified.to_wire()))
 }
 
-/// Makes this broker the owner of the existing archive (code 31073).
+/// Makes this broker take over an existing archive, for example after its store was lost (code 31073).
 pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     let adopted = broker.archiver.adopt().await;
-    // Even a failed adoption may have raised the retention of some topics, so update the cluster's catalog in either
-    // case.
+    // Adoption can raise a topic's retention at this broker, even if it then fails. So before checking its result, copy
+    // any longer retentions to the catalog (the cluster-wide settings).
     broker
         .catalog
         .raise_retention(broker.catalog.longer_local_retentions())
@@ -113,13 +113,13 @@ pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled 
     let header: RecoverExpiredRequest<'_> = request.header()?;
     broker.metadata.check_name(header.topic)?;
     require_topic(broker, Some(header.topic))?;
-    let kept_hours = broker
+    let current_hours = broker
         .log
         .tables()
         .effective_retention_hours(&broker.config.to_arc(), header.topic);
     if let Some(hours) = header
         .hours
-        .filter(|hours| *hours > kept_hours && broker.metadata.has_archive)
+        .filter(|hours| *hours > current_hours && broker.metadata.has_archive)
     {
         broker
             .catalog

@@ -23,7 +23,7 @@ use super::settings::SettingChange;
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Parses a request that sets a group's mode for a topic (code 401).
-pub(super) fn set_mode(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+pub(super) fn parse_set_mode(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     let requested = SetModeRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
     let share = match &*requested.mode {
@@ -87,21 +87,28 @@ fn queues_of(route: &TopicRouteData, topic: &str) -> Vec<MessageQueue> {
 
 /// The queue indexes of the member with index `member`, by the Java client's strategies: contiguous ranges (`AVG`) or
 /// round robin (`AVG_BY_CIRCLE`).
-fn allocate_queues(queues: usize, members: usize, member: usize, round_robin: bool) -> Vec<usize> {
-    let per_member = queues / members;
-    let remainder = queues % members;
+fn allocate_queues(
+    queue_count: usize,
+    member_count: usize,
+    member: usize,
+    round_robin: bool,
+) -> Vec<usize> {
+    let per_member = queue_count / member_count;
+    let remainder = queue_count % member_count;
     let start = member * per_member + member.min(remainder);
     if round_robin {
-        (member..queues).step_by(members).collect()
+        (member..queue_count).step_by(member_count).collect()
     } else {
         (start..start + per_member + usize::from(member < remainder)).collect()
     }
 }
 
-/// The queues of the asking client. `None` if there is no queue, or the client is no member. `share` is `None` in pull
-/// mode. In pop mode it is the number of following members whose queues the client reads too, with 0 for all. Queue
-/// id -1 stands for all queues of a broker.
-fn assigned(
+/// The queues assigned to the requesting client. `None` if the topic has no queue, or the client is not a member of the
+/// group. Queue id -1 stands for all queues of a broker.
+///
+/// `share` is `None` in pull mode. In pop mode, `Some(n)` means that the client also reads the queues of the next `n`
+/// members, and `Some(0)` that it reads all queues.
+fn assigned_queues(
     broker: &Broker,
     query: &QueryAssignmentRequest,
     route: &TopicRouteData,
@@ -149,8 +156,8 @@ fn assigned(
     )
 }
 
-/// Answers with the client's queues (code 400). Waits for name servers, so it runs in its own task and takes no admin
-/// permit.
+/// Answers with the client's queues (code 400). This waits for the name servers, so it runs in its own task, outside
+/// the concurrency limit for admin requests.
 pub(crate) fn query_assignment(
     cx: &mut RequestContext<'_, '_>,
     request: Command,
@@ -185,7 +192,7 @@ async fn assignments(broker: &Broker, request: &Command) -> Handled {
         mode: share.map_or("PULL", |_| "POP").to_owned(),
     };
     let route = route_of(broker, &query.topic).await;
-    let queues = route.and_then(|route| assigned(broker, &query, &route, share));
+    let queues = route.and_then(|route| assigned_queues(broker, &query, &route, share));
     let assignments = queues.map(|queues| queues.into_iter().map(assignment).collect());
     Ok(success(request).with_body(Assignments { assignments }.to_wire()))
 }

@@ -1,5 +1,6 @@
-//! Requests that unregister clients and list the connected producers and consumers (`ClientManageProcessor` of RocketMQ
-//! 4.9.8).
+//! Handlers of the requests that unregister a client, validate a consumer's SQL filter, and list the connected
+//! producers and consumers (`ClientManageProcessor` of RocketMQ 4.9.8). A *member* is one client connection in a
+//! producer or consumer group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,11 +38,12 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
         broker.clients.unregister_producer(group, connection);
     }
     if let Some(group) = header.consumer_group {
-        let notify = broker
+        let should_notify_members = broker
             .groups
             .get(group)
             .is_none_or(|g| g.notify_consumer_ids_changed_enable);
-        // Notify the workers of receive (pop) mode, which track the messages that this consumer holds.
+        // With pop consumption, worker tasks track each consumer's unacknowledged messages. Tell them that this
+        // consumer has left.
         let workers = &broker.receives.workers;
         let consumer = match sdk_identity(request) {
             Some(identity) => Consumer::BehindProxy(workers.sdk_clients.get_or_register(identity)),
@@ -49,8 +51,9 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
         };
         workers.member_left(group, &consumer);
         if broker.clients.unregister_consumer(group, connection) {
-            consumer_group_left(broker, group);
-            if notify {
+            on_consumer_left(broker, group);
+            if should_notify_members {
+                // Queue a notification that makes the remaining members rebalance.
                 broker.notices.add(group);
             }
         }
@@ -58,8 +61,8 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
     Ok(success(request))
 }
 
-/// Returns the client ids of a consumer group, for rebalancing (code 38). With `COMPARE_FIELD`, only reports whether
-/// the members subscribe differently to that topic.
+/// Returns the client ids of a consumer group, for rebalancing (code 38). If the request names a topic in
+/// `COMPARE_FIELD`, it instead reports whether the members' subscriptions to that topic differ.
 pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetConsumerListByGroupRequest<'_> = request.header()?;
     if let Some(topic) = request.ext.get(COMPARE_FIELD) {
@@ -82,8 +85,9 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
-        // A client may be connected twice: directly and through the load balancer, or still through a gateway that has
-        // died. If its id were listed twice, the queues assigned to the second entry would have no reader.
+        // Clients come through a gateway (a relaying proxy) or a load balancer (`master_address`). A client may then be
+        // connected twice: both directly and through the load balancer, or still through a gateway that has died. If
+        // its id were listed twice, the queues assigned to the second entry would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }
@@ -115,14 +119,15 @@ fn connection_body(member: &Member) -> ConnectionBody {
     }
 }
 
+/// Extends RocketMQ's response body with the members' client library versions.
 fn with_versions<B>(body: B, members: &[Member]) -> Extended<B, ClientVersions> {
-    let mut full: Extended<B, ClientVersions> = body.into();
+    let mut extended: Extended<B, ClientVersions> = body.into();
     for member in members {
         if let Some(version) = &member.library_version {
-            full.extras.insert(&member.client_id, version);
+            extended.extras.insert(&member.client_id, version);
         }
     }
-    full
+    extended
 }
 
 /// Returns the connections and subscriptions of a consumer group (code 203).
@@ -224,8 +229,9 @@ pub(crate) fn topic_consumed_by(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// A member left a group. If it was the last, the group's filters are disabled until it comes back.
-pub(crate) fn consumer_group_left(broker: &Broker, group: &str) {
+/// Called after a member has left a consumer group. If it was the last, disables the group's filters until the group
+/// comes back, and stops tracking stale offsets held by its clients.
+pub(crate) fn on_consumer_left(broker: &Broker, group: &str) {
     if !broker.clients.is_online(group) {
         broker
             .registered_filters

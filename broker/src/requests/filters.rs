@@ -20,7 +20,7 @@ use super::outgoing::{HIDDEN_ATTACHMENTS, compiling_modules};
 use super::settings::SettingChange;
 
 /// Parses a request to deploy, delete, attach or detach a filter (codes 31030 to 31033).
-pub(super) fn change(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+pub(super) fn parse_change(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     Ok(match request.code {
         request::DEPLOY_FILTER | request::DELETE_FILTER => {
             let FilterVersionRequest { name, version } = request.header()?;
@@ -46,7 +46,7 @@ pub(super) fn change(_: &Broker, request: &Command) -> Result<SettingChange, Ref
 
 /// Keeps only the attachments that the caller may see. A caller that may not inspect the cluster sees only the versions
 /// of the filters that those attachments use.
-fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
+fn retain_visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
     body.attached.retain(|entry| {
         rights.sees_group_in_topic(&entry.attachment.group, &entry.attachment.topic)
     });
@@ -65,8 +65,9 @@ fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
 /// instead.
 pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     if command.ext.contains(DRY_RUN) {
-        cx.await_peer(Peer::FilterServers, command, |broker, request| {
-            Box::pin(try_out(&broker.filters, request))
+        // The answer depends on a filter server, so it is awaited asynchronously.
+        cx.run_awaiting_peer(Peer::FilterServers, command, |broker, request| {
+            Box::pin(dry_run_filter(&broker.filters, request))
         })
     } else {
         cx.run_blocking_with_rights(command, list)
@@ -74,15 +75,15 @@ pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result
 }
 
 /// The group and the topic of a query. Access control has checked that the caller may read their messages.
-fn named_attachment(request: &Command) -> Option<(&str, &str)> {
+fn requested_group_and_topic(request: &Command) -> Option<(&str, &str)> {
     request
         .ext
         .get("consumerGroup")
         .zip(request.ext.get("topic"))
 }
 
-async fn try_out(filters: &Filters, request: &Command) -> Handled {
-    let (group, topic) = named_attachment(request)
+async fn dry_run_filter(filters: &Filters, request: &Command) -> Handled {
+    let (group, topic) = requested_group_and_topic(request)
         .ok_or_else(|| Refusal::error("a trial needs consumerGroup and topic"))?;
     let message = MessageView::parse(request.body.clone())
         .map_err(|error| Refusal::error(format!("a trial needs a record as its body: {error}")))?;
@@ -103,15 +104,15 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
         attached.compiling = compiling.contains(&attached.attachment.hash);
     }
     let total = all.attached.len();
-    let mut body = visible(all, rights);
+    let mut body = retain_visible(all, rights);
     let mut answer = success(request);
     let hidden = total - body.attached.len();
     if hidden > 0 {
         answer.ext.push(HIDDEN_ATTACHMENTS, &hidden.to_string());
     }
-    // Failures and logs may quote messages, so return them only for the requested attachment, whose messages the caller
-    // may read. Those of all attachments would also exceed the frame size.
-    let requested = named_attachment(request);
+    // A filter's failures and log lines may quote messages, so return them only for the requested attachment, whose
+    // messages the caller may read. Returning them for all attachments would also exceed the frame size.
+    let requested = requested_group_and_topic(request);
     for entry in &mut body.attached {
         if requested != Some((&entry.attachment.group, &entry.attachment.topic)) {
             entry.failures = Vec::new();
@@ -122,16 +123,16 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
 }
 
 /// Returns the module of a filter version (code 31035).
-pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+pub(crate) fn download_module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let FilterVersionRequest { name, version } = request.header()?;
     let inspect = [AccessLevel::Inspect.on_cluster()];
     let is_visible = || {
-        visible(broker.deployed.to_body(), rights)
+        retain_visible(broker.deployed.to_body(), rights)
             .versions
             .iter()
             .any(|entry| entry.name == name)
     };
-    // `require` fails here. It is called to produce the usual denial.
+    // The caller may neither inspect the cluster nor see this filter, so `require` returns the standard access error.
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;
     }

@@ -1,5 +1,6 @@
 //! Handles client heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8). A heartbeat registers the client in its
-//! groups, creates missing groups and retry topics, and persists new SQL filters in the metadata journal.
+//! groups, creates missing groups and retry topics, and persists new SQL filters in the journal, the broker's
+//! replicated log of metadata changes.
 
 use std::sync::Arc;
 
@@ -55,8 +56,8 @@ fn journal_form(subscription: &SubscriptionData) -> SubscriptionData {
         code_set: Vec::new(),
         ..subscription.clone()
     };
-    // An oversized expression does not compile, and only removes the group's filter. An empty expression has the same
-    // effect.
+    // An oversized expression does not compile, so its only effect is to remove the group's filter. Store an empty
+    // expression instead, which has the same effect and takes no space.
     if form.sub_string.len() > sql::MAX_LENGTH {
         form.sub_string = String::new();
     }
@@ -70,6 +71,7 @@ pub(crate) fn heartbeat(
 ) -> Result<PendingResponse, Refusal> {
     let (broker, connection) = (cx.broker, cx.connection());
     record_client_activity(broker, request);
+    // If the heartbeat changes metadata, its answer waits for an fsync, but does not fail for lack of a slave.
     let durability = broker
         .log
         .capture_durability()
@@ -142,6 +144,7 @@ pub(crate) fn heartbeat(
             subscription: journal_form(subscription).into(),
         }));
         if changed.membership {
+            // Record the topics to which no member subscribes any more.
             broker.positions.record_dropped_topics(group);
         }
         if changed.duplicate_id {
@@ -157,6 +160,7 @@ pub(crate) fn heartbeat(
             );
         }
         if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
+            // Schedule the notification that makes the group's members rebalance.
             broker.notices.add(group);
         }
     }
@@ -181,14 +185,15 @@ pub(crate) fn heartbeat(
     });
     let end = match written {
         Ok(end) => end,
-        // The member is registered and consumes. Another master learns its filters from its next heartbeat.
+        // Succeed anyway: the member is registered and can consume. After a failover, the new master learns its filters
+        // from its next heartbeat.
         Err(refusal) => {
             tracing::warn!(client = %member.client_id, "a heartbeat is not in the journal: {}", refusal.remark);
             return Ok(success(request).into());
         }
     };
-    // If a retry topic was created, also wait for its registration: once a consumer has started, tools may ask the name
-    // servers for that topic.
+    // If the topic table's version has changed, a retry topic was created. Then also wait until it is registered with
+    // the name servers, because tools may look it up as soon as the consumer has started.
     Ok(
         PendingResponse::after(durability.for_change_ending_at(end), success(request))
             .and_registered(versions().0 != versions_before.0),

@@ -37,8 +37,9 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
     let connection = cx.connection().id();
-    // Record that this connection now has a current offset, even if the topic was recreated or a failover has shortened
-    // the queue. `is_stale` is called only for that side effect, which it has with offset 0.
+    // After a topic is recreated or a failover shortens a queue, the broker distrusts the offsets that connected
+    // consumers still hold. This connection is fetching a fresh offset, so mark it as up to date in both respects.
+    // (With offset 0, `is_stale` does just that, and its result is irrelevant.)
     positions.new_queues.is_stale(queue, connection, 0);
     positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
@@ -50,29 +51,36 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     Ok(())
 }
 
-/// Answers a query for which there is no committed offset. The group starts at the first message if the queue is still
-/// completely in memory, or was added after the group started. Otherwise the answer is "not found", and the client
-/// chooses. The start is recorded, because the client commits no offset until it has consumed a message.
+/// Answers a query for which there is no committed offset. The group starts at the first message if the queue was added
+/// after the group started, or is so young that all its messages are still in memory. Otherwise the answer is "not
+/// found", and the client chooses. The broker records the start offset, because the client commits no offset until it
+/// has consumed a message.
 fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let group = header.consumer_group;
     let topic = header.topic;
     let queue_id = header.queue_id;
-    let known = broker.topics.get(topic);
-    if let Some(known) = known.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
+    let topic_config = broker.topics.get(topic);
+    if let Some(topic_config) =
+        topic_config.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id))
+    {
         // Record when the group first used the topic, whether its start skips messages, and where this member starts.
         broker
             .positions
-            .record_first_start(group, topic, known.read_queue_nums);
-        let begin = broker.positions.start_offset(group, topic, queue_id);
-        broker.positions.record_start(group, topic, queue_id, begin);
+            .record_first_start(group, topic, topic_config.read_queue_nums);
+        let start_offset = broker.positions.start_offset(group, topic, queue_id);
+        broker
+            .positions
+            .record_start(group, topic, queue_id, start_offset);
         let member = (group, connection);
-        broker.clients.begins(member, topic, queue_id, begin);
+        broker.clients.begins(member, topic, queue_id, start_offset);
         // With `setZeroIfNotFound=false`, the client asks for "not found" instead of a default.
         if header.set_zero_if_not_found != Some(false)
             && broker.positions.is_added_queue(group, topic, queue_id)
         {
-            return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: begin }));
+            return Ok(success(request).with_header(&QueryConsumerOffsetResponse {
+                offset: start_offset,
+            }));
         }
     }
     if header.set_zero_if_not_found != Some(false)
@@ -87,7 +95,10 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64
 }
 
 /// Returns a queue's end offset (code 30).
-pub(crate) fn max(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
+pub(crate) fn max_offset(
+    cx: &mut RequestContext<'_, '_>,
+    request: &Command,
+) -> Result<(), Refusal> {
     let header: GetMaxOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
     let offset = reader.max_offset(header.topic, header.queue_id).get();
@@ -96,7 +107,10 @@ pub(crate) fn max(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<
 }
 
 /// Returns a queue's first offset (code 31).
-pub(crate) fn min(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
+pub(crate) fn min_offset(
+    cx: &mut RequestContext<'_, '_>,
+    request: &Command,
+) -> Result<(), Refusal> {
     let header: GetMinOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
     let offset = reader.min_offset(header.topic, header.queue_id).get();
@@ -104,7 +118,7 @@ pub(crate) fn min(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<
     Ok(())
 }
 
-pub(super) fn unreadable(error: &StoreError) -> Refusal {
+pub(super) fn store_read_refusal(error: &StoreError) -> Refusal {
     Refusal::error(format!("the store cannot be read: {error}"))
 }
 
@@ -132,7 +146,7 @@ pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
             .offset_by_time(topic, queue_id, timestamp)
             .map(QueueOffset::get),
     };
-    let offset = found.map_err(|error| unreadable(&error))?;
+    let offset = found.map_err(|error| store_read_refusal(&error))?;
     Ok(success(request).with_header(&SearchOffsetResponse { offset }))
 }
 
@@ -143,7 +157,9 @@ pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Ha
         .store
         .reader()
         .earliest_time(header.topic, header.queue_id);
-    let timestamp = found.map_err(|error| unreadable(&error))?.unwrap_or(-1);
+    let timestamp = found
+        .map_err(|error| store_read_refusal(&error))?
+        .unwrap_or(-1);
     Ok(success(request).with_header(&GetEarliestMsgStoretimeResponse { timestamp }))
 }
 

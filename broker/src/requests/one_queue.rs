@@ -15,7 +15,9 @@ use crate::services::Broker;
 use crate::state::Step;
 
 use super::context::{PendingResponse, success};
-use super::reset::{check_known, check_offset, check_queue, check_versions, notify_members};
+use super::reset::{
+    check_group_exists, check_offset, check_queue_exists, check_versions, notify_members,
+};
 
 /// The failure reason that is stored with a dead letter made by this request.
 const DEAD_LETTER_REASON: &str = "it blocked its queue, and an operator moved it here";
@@ -34,7 +36,7 @@ pub(crate) fn move_queue_offset(
     // Fail early if this broker cannot write, for example because it is a slave.
     drop(broker.log.writer()?);
     let _guard = broker.retries.dead_letter_lock.lock();
-    check(broker, &header)?;
+    validate_move(broker, &header)?;
     broker.positions.check_commit(group, topic, queue_id)?;
     let members = broker.clients.members_of(group);
     check_versions(&members)?;
@@ -52,9 +54,9 @@ pub(crate) fn move_queue_offset(
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
     {
-        // The group is in receive (pop) mode, and `cursor` is its first undelivered offset. A move forwards ends the
-        // skipped messages that were already delivered, and advances the cursor over the rest. Other messages stay in
-        // flight.
+        // The group is in receive mode (POP): the broker tracks each delivery, and `cursor` is the first undelivered
+        // offset. To move forwards, mark the skipped messages below the cursor as finished (`End`), and advance the
+        // cursor over the rest. Messages outside the skipped range stay in flight.
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),
@@ -99,15 +101,15 @@ pub(crate) fn move_queue_offset(
 
 /// Checks that the group can be moved, that `header.to` is within the queue, and that the group really is at
 /// `header.from`.
-fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {
+fn validate_move(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {
     let group = header.group;
     let topic = header.topic;
     let queue_id = header.queue_id;
-    check_queue(broker, topic, queue_id)?;
-    check_known(broker, group)?;
-    let running = broker.clients.group(group);
-    if let Some(running) = &running {
-        if running.model == Some(MessageModel::Broadcasting) {
+    check_queue_exists(broker, topic, queue_id)?;
+    check_group_exists(broker, group)?;
+    let online_group = broker.clients.group(group);
+    if let Some(online_group) = &online_group {
+        if online_group.model == Some(MessageModel::Broadcasting) {
             return Err(Refusal::error(format!(
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
@@ -119,7 +121,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
             .receive_stats(group, topic, queue_id)
             .is_none()
             && !matches!(
-                running.consume_type,
+                online_group.consume_type,
                 Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
             )
         {
@@ -129,10 +131,11 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
         }
     }
     let (min, max) = check_offset(broker, topic, queue_id, header.to)?;
-    // `from` must be the group's position, or at most the queue's start if the messages there have expired. Running
-    // members in pull mode are ahead of what they have committed, so for them any later offset is accepted.
+    // `from` must normally equal the group's stored position. There are two exceptions. If the messages there have
+    // expired, any offset up to the queue's start is accepted. Online members in pull mode may be ahead of what they
+    // have committed, so for them any offset up to the queue's end is accepted.
     let position = broker.positions.position(group, topic, queue_id).min(max);
-    let furthest = if running.is_some()
+    let max_accepted_from = if online_group.is_some()
         && broker
             .positions
             .receive_stats(group, topic, queue_id)
@@ -142,7 +145,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
     } else {
         position.max(min)
     };
-    if !(position..=furthest).contains(&header.from) {
+    if !(position..=max_accepted_from).contains(&header.from) {
         return Err(Refusal::error(format!(
             "group {group} is at offset {position} of that queue, not at {}: nothing was changed",
             header.from

@@ -1,5 +1,6 @@
-//! The main path of a pull: validate the request, decide its outcome, respond. This code runs on the connection's task, so it reads
-//! only messages that are in memory. A pull that has to wait is handed to `consume::pull`, which answers it later.
+//! The main path of a pull: validate the request into a `PullPlan`, decide its outcome, respond. This code runs on the
+//! connection's task, so it reads only messages that are in memory. A pull that has to wait is handed to
+//! `consume::pull`, which answers it later.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
 enum Outcome {
     /// The result of the read is sent at once.
     Ready(PullRead),
-    /// The result must first pass a quota, the group's deployed filter, or an access check of each message.
+    /// The result must first pass a quota, a filter that a filter server runs for the group, or an access check of each
+    /// message.
     NeedsChecks(PullRead),
     /// The messages must be read from the disk or from the archive.
     NotInMemory,
@@ -44,7 +46,7 @@ enum Outcome {
     Refused(Refusal),
 }
 
-/// Handles request codes 11 and 361.
+/// Handles `PULL_MESSAGE` (11) and `LITE_PULL_MESSAGE` (361).
 pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let config = cx.broker.config.to_arc();
     let peer = cx.answers.connection().peer();
@@ -74,7 +76,7 @@ fn decide(
     plan: &mut PullPlan,
 ) -> Outcome {
     let pulls = &cx.broker.pulls;
-    if would_mix_offsets(cx, header.consumer_group) {
+    if must_withhold_messages(cx, header.consumer_group) {
         return Outcome::Withheld;
     }
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
@@ -153,10 +155,12 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
     Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
 }
 
-/// Whether the group's offsets are committed on the master while this slave's queues may be outdated. The master may have deleted
-/// the topic and created it again. An offset in the old topic would then make the group skip messages of the new one. Tools are
-/// exempt, because they commit no offsets.
-fn would_mix_offsets(cx: &RequestContext<'_, '_>, group: &str) -> bool {
+/// Whether this is a slave that must not serve the group: its queues may be outdated, and it forwards the group's
+/// offset commits to the master.
+///
+/// The master may have deleted and recreated the topic meanwhile. An offset from the old topic, committed there, would
+/// make the group skip messages of the new one. Admin tools are exempt, because they commit no offsets.
+fn must_withhold_messages(cx: &RequestContext<'_, '_>, group: &str) -> bool {
     cx.broker.replication.may_be_outdated()
         && cx.session.forwarded.should_forward(cx.broker)
         && group != TOOLS_CONSUMER_GROUP

@@ -1,6 +1,7 @@
 //! Handlers of receive mode (RocketMQ's pop), in which a delivered message stays invisible until it is acknowledged
-//! with its receipt handle, or times out. The handlers validate requests to receive, acknowledge and postpone messages,
-//! and submit them to the worker of their group and topic.
+//! with its receipt handle, or times out. To *settle* a delivery is to acknowledge, postpone, retry or reject it. The
+//! handlers validate requests to receive and settle messages, and submit them to the *worker*, the task that owns the
+//! delivery state of one group and topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,14 +29,14 @@ use crate::consume::receive::{
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
-use super::context::{Handled, PendingResponse, RequestContext, admit, success};
+use super::context::{Handled, PendingResponse, RequestContext, reserve_request_bytes, success};
 use super::sdk_client::{record_client_activity, sdk_identity};
 
 const MAX_POLL_MS: i64 = 600_000;
 
 /// A checksum of group and topic, carried in each receipt handle as `revive_qid`, to detect handles of another group or
 /// topic. It is never 999, which marks ordered consumption in RocketMQ 5.x.
-pub(super) fn checksum(group: &str, topic: &str) -> i32 {
+pub(super) fn group_topic_checksum(group: &str, topic: &str) -> i32 {
     let mut sum = crc32fast::Hasher::new();
     [group, "@", topic]
         .iter()
@@ -57,7 +58,7 @@ fn check_range(field: &str, value: i64, min: i64, max: i64) -> Result<i64, Refus
 }
 
 /// Where a group without an offset starts.
-fn start_of(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
+fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
     // RocketMQ's `initMode` 0 means "from the first message".
     if header.init_mode == 0 {
         return Ok(Start::Beginning);
@@ -109,10 +110,11 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
             1,
             LONGEST_INVISIBLE_MS,
         )?,
-        start: start_of(request, &header)?,
+        start: start_position(request, &header)?,
         filter: compile_request_filter(
             header.exp.unwrap_or("*"),
             header.exp_type,
+            // Not a class filter (one that runs on a filter server).
             false,
             &broker.config.get(),
         )?,
@@ -131,17 +133,18 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
                 .get_or_register(identity)
         }),
     };
-    let admission = broker
+    let memory_charge = broker
         .pending_requests
         .admit_filter(&receive_request.filter, &broker.config.get())?;
-    let until =
+    let deadline =
         Instant::now() + Duration::from_millis(header.poll_time.clamp(0, MAX_POLL_MS) as u64);
-    let names = (header.consumer_group, header.topic);
-    let revive_qid = checksum(header.consumer_group, header.topic);
+    let group_and_topic = (header.consumer_group, header.topic);
+    let revive_qid = group_topic_checksum(header.consumer_group, header.topic);
     let invisible_ms = receive_request.invisible_ms;
+    // Answer later, and count the request as a long poll in the latency metrics.
     let responder = cx.answers.later(request.id()).held();
     let reply = move |outcome: Result<&ReceivedBatch, Refusal>| {
-        drop(admission);
+        drop(memory_charge);
         match outcome {
             Ok(batch) => respond(responder, invisible_ms, revive_qid, batch),
             Err(refusal) => refuse(responder, invisible_ms, &refusal),
@@ -149,7 +152,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     };
     broker
         .receives
-        .receive(names, receive_request, until, Box::new(reply));
+        .receive(group_and_topic, receive_request, deadline, Box::new(reply));
     Ok(())
 }
 
@@ -195,7 +198,7 @@ fn refuse(responder: Responder, invisible_time: i64, refusal: &Refusal) {
     responder.respond(answer);
 }
 
-fn wrong_handle(why: &str) -> Refusal {
+fn invalid_handle(why: &str) -> Refusal {
     Refusal::new(
         response::MESSAGE_ILLEGAL,
         format!("the receipt handle {why}: use it as it came with the message"),
@@ -207,30 +210,33 @@ fn check_origin(
     broker: &Broker,
     (group, topic): (&str, &str),
     broker_name: &str,
-    sum: i32,
+    handle_checksum: i32,
 ) -> Result<(), Refusal> {
     broker.metadata.check_group_length(group)?;
     if broker.topics.get(topic).is_none() {
         return Err(Refusal::no_topic(topic));
     }
     if broker_name != broker.identity.name {
-        return Err(wrong_handle(&format!(
+        return Err(invalid_handle(&format!(
             "is not one of {}",
             broker.identity.name
         )));
     }
-    if sum == checksum(group, topic) {
+    if handle_checksum == group_topic_checksum(group, topic) {
         Ok(())
     } else {
-        Err(wrong_handle(&format!(
+        Err(invalid_handle(&format!(
             "is not one of group {group} for topic {topic}"
         )))
     }
 }
 
-fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<DeliveryHandle, Refusal> {
+fn parse_and_check_handle(
+    broker: &Broker,
+    header: &AckMessageRequest<'_>,
+) -> Result<DeliveryHandle, Refusal> {
     let handle =
-        ReceiptHandle::parse(header.extra_info).ok_or_else(|| wrong_handle("is damaged"))?;
+        ReceiptHandle::parse(header.extra_info).ok_or_else(|| invalid_handle("is damaged"))?;
     check_origin(
         broker,
         (header.consumer_group, header.topic),
@@ -238,7 +244,7 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Delivery
         handle.revive_qid,
     )?;
     if (handle.queue_id, handle.offset) != (header.queue_id, header.offset) {
-        return Err(wrong_handle("is that of another message"));
+        return Err(invalid_handle("is that of another message"));
     }
     Ok(DeliveryHandle {
         queue_id: handle.queue_id,
@@ -247,37 +253,42 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Delivery
     })
 }
 
-/// The common path for acknowledging and postponing messages. `jobs` submits the handles to the workers, and `answer`
-/// builds the answer from their combined result. It is sent when the changes are durable, including an earlier
-/// acknowledgement of the same message.
+/// The common path for settling messages. `submit_to_workers` returns a result channel for each worker, and a guard
+/// that counts the request against the memory limit. `build_answer` gets the combined result. The answer is sent when
+/// the changes are durable; a repeated acknowledgement waits for the first one to be durable.
 ///
 /// The result counts the handles that had no effect: `stale` ones from an earlier delivery, `unknown` ones that match
 /// no delivery, and `ended` ones whose message was already finished.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
-    jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<SettleReceiver>, Admission), Refusal>,
-    answer: impl FnOnce(Command, SettleResult) -> Result<Command, Refusal> + Send + 'static,
+    submit_to_workers: impl FnOnce(&Arc<Broker>) -> Result<(Vec<SettleReceiver>, Admission), Refusal>,
+    build_answer: impl FnOnce(Command, SettleResult) -> Result<Command, Refusal> + Send + 'static,
 ) -> Result<(), Refusal> {
     record_client_activity(cx.broker, request);
     let id = request.id();
     let broker = cx.broker.clone();
+    // Capture the flush and replication requirements before the change is made.
     let durability = cx.broker.log.capture_durability().allow_without_slave();
-    let (outcomes, admission) = jobs(&broker)?;
+    let (outcomes, memory_charge) = submit_to_workers(&broker)?;
     let responder = cx.answers.later(id);
     tokio::spawn(async move {
         let handled = async {
-            let mut all = SettleResult::default();
+            let mut combined = SettleResult::default();
             for outcome in outcomes {
-                all.add(outcome.await.map_err(|_| {
+                combined.add(outcome.await.map_err(|_| {
                     Refusal::error("the request's work failed, see the broker's log")
                 })??);
             }
-            drop(admission);
-            let answer = answer(Command::response(id, response::SUCCESS), all)?;
-            PendingResponse::after(durability.for_change_ending_at(all.journal_end), answer)
-                .finish(&broker)
-                .await
+            drop(memory_charge);
+            let answer = build_answer(Command::response(id, response::SUCCESS), combined)?;
+            // Wait until the log is durable up to the end of the workers' metadata records.
+            PendingResponse::after(
+                durability.for_change_ending_at(combined.journal_end),
+                answer,
+            )
+            .finish(&broker)
+            .await
         };
         responder.respond(
             handled
@@ -292,9 +303,9 @@ const REDELIVERED: &str =
     "the receipt handle is stale: the message was handed out again after its invisible time";
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the topic deleted or the master changed";
 
-/// RocketMQ's clients expect success for a late acknowledgement, so only a field and the remark say that it had no
-/// effect.
-fn with_stale(answer: Command, settled: SettleResult) -> Command {
+/// Adds the number of handles that had no effect, and a remark, to a successful answer. The code stays `SUCCESS`,
+/// because RocketMQ's clients expect that for a late acknowledgement.
+fn with_stale_count(answer: Command, settled: SettleResult) -> Command {
     match settled.stale + settled.unknown {
         0 => answer,
         count => answer
@@ -312,9 +323,9 @@ pub(crate) fn acknowledge(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
 ) -> Result<(), Refusal> {
-    let jobs = |broker: &Arc<Broker>| {
+    let submit_to_workers = |broker: &Arc<Broker>| {
         let header: AckMessageRequest<'_> = request.header()?;
-        let handles = vec![handle_of(broker, &header)?];
+        let handles = vec![parse_and_check_handle(broker, &header)?];
         let outcome = broker.receives.settle(
             (header.consumer_group, header.topic),
             handles,
@@ -322,10 +333,15 @@ pub(crate) fn acknowledge(
         );
         Ok((vec![outcome], Admission::default()))
     };
-    settle(cx, request, jobs, |answer, settled| match settled.unknown {
-        0 => Ok(with_stale(answer, settled)),
-        _ => Err(Refusal::new(response::NO_MESSAGE, NOT_IN_FLIGHT)),
-    })
+    settle(
+        cx,
+        request,
+        submit_to_workers,
+        |answer, settled| match settled.unknown {
+            0 => Ok(with_stale_count(answer, settled)),
+            _ => Err(Refusal::new(response::NO_MESSAGE, NOT_IN_FLIGHT)),
+        },
+    )
 }
 
 /// Acknowledges a batch of messages (code 200151).
@@ -333,64 +349,69 @@ pub(crate) fn acknowledge_batch(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
 ) -> Result<(), Refusal> {
-    let jobs = |broker: &Arc<Broker>| {
+    let submit_to_workers = |broker: &Arc<Broker>| {
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
         let mut by_worker = BTreeMap::<_, Vec<DeliveryHandle>>::new();
-        // Decode up to one handle more than allowed. So 0 left means too many, and an unchanged count means none.
-        let mut left = MAX_ACKS_PER_REQUEST + 1;
+        // Decode at most one handle more than allowed. Afterwards, a budget of 0 means that the request has too many
+        // handles, and an untouched budget that it has none.
+        let mut handle_budget = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
-            let names = (&*item.group, &*item.topic);
-            check_origin(broker, names, &batch.broker_name, item.revive_qid)?;
-            let handles = by_worker.entry(names).or_default();
+            let group_and_topic = (&*item.group, &*item.topic);
+            check_origin(broker, group_and_topic, &batch.broker_name, item.revive_qid)?;
+            let handles = by_worker.entry(group_and_topic).or_default();
             for offset in item
                 .offsets()
-                .ok_or_else(|| wrong_handle("is damaged"))?
-                .take(left)
+                .ok_or_else(|| invalid_handle("is damaged"))?
+                .take(handle_budget)
             {
                 handles.push(DeliveryHandle {
                     queue_id: item.queue_id,
                     offset,
                     pop_ms: item.pop_time,
                 });
-                left -= 1;
+                handle_budget -= 1;
             }
         }
-        match left {
+        match handle_budget {
             0 => Err(Refusal::error(format!(
                 "one request acknowledges at most {MAX_ACKS_PER_REQUEST} messages"
             ))),
-            _ if left > MAX_ACKS_PER_REQUEST => Err(Refusal::new(
+            _ if handle_budget > MAX_ACKS_PER_REQUEST => Err(Refusal::new(
                 response::NO_MESSAGE,
                 "the request names no message",
             )),
             _ => {
-                // Charge the decoded handles and not the request, in which each message takes only one bit.
+                // Count the decoded handles against the memory limit. The request is far smaller, since it has one bit
+                // for each message.
                 let bytes = by_worker
                     .values()
                     .map(|handles| size_of_val(&**handles))
                     .sum();
-                let admission = broker.pending_requests.admit(bytes, &broker.config.get())?;
-                let submit = |(names, handles)| {
+                let memory_charge = broker.pending_requests.admit(bytes, &broker.config.get())?;
+                let submit = |(group_and_topic, handles)| {
                     broker
                         .receives
-                        .settle(names, handles, Settlement::Acknowledge)
+                        .settle(group_and_topic, handles, Settlement::Acknowledge)
                 };
-                Ok((by_worker.into_iter().map(submit).collect(), admission))
+                Ok((by_worker.into_iter().map(submit).collect(), memory_charge))
             }
         }
     };
-    settle(cx, request, jobs, |answer, settled| {
-        Ok(with_stale(answer, settled))
+    settle(cx, request, submit_to_workers, |answer, settled| {
+        Ok(with_stale_count(answer, settled))
     })
 }
 
 /// A proxy confirms that it has delivered received messages to its client (code 200053 with a special field).
 pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;
-    let first = handle_of(cx.broker, &header)?;
-    let names = (header.consumer_group, header.topic);
-    cx.broker.receives.workers.notify_forwarded(names, first);
+    let first = parse_and_check_handle(cx.broker, &header)?;
+    let group_and_topic = (header.consumer_group, header.topic);
+    cx.broker
+        .receives
+        .workers
+        .notify_forwarded(group_and_topic, first);
     Ok(success(request))
 }
 
@@ -400,12 +421,12 @@ pub(crate) fn change_invisible_time(
     request: &Command,
 ) -> Result<(), Refusal> {
     let revive_qid = request.header().map_or(0, |header: AckMessageRequest<'_>| {
-        checksum(header.consumer_group, header.topic)
+        group_topic_checksum(header.consumer_group, header.topic)
     });
-    let jobs = |broker: &Arc<Broker>| {
+    let submit_to_workers = |broker: &Arc<Broker>| {
         let header: AckMessageRequest<'_> = request.header()?;
         let change: ChangeInvisibleTimeRequest<'_> = request.header()?;
-        let ms = || {
+        let checked_invisible_ms = || {
             check_range(
                 "invisibleTime",
                 change.invisible_time,
@@ -416,12 +437,14 @@ pub(crate) fn change_invisible_time(
         let why = request.ext.get(LAST_ERROR).map(str::to_owned);
         let settlement = match change.outcome {
             None => Settlement::Delay {
-                ms: ms()?,
+                ms: checked_invisible_ms()?,
                 counts_as_attempt: !change.suspend,
             },
             Some("retry") => Settlement::Retry {
                 // A negative time leaves the backoff to the broker.
-                ms: (change.invisible_time >= 0).then(ms).transpose()?,
+                ms: (change.invisible_time >= 0)
+                    .then(checked_invisible_ms)
+                    .transpose()?,
                 max_retries: change.max_reconsume_times,
                 why,
             },
@@ -438,15 +461,15 @@ pub(crate) fn change_invisible_time(
                 ));
             }
         };
-        let handles = vec![handle_of(broker, &header)?];
-        let admission = admit(broker, request)?;
+        let handles = vec![parse_and_check_handle(broker, &header)?];
+        let memory_charge = reserve_request_bytes(broker, request)?;
         let outcome =
             broker
                 .receives
                 .settle((header.consumer_group, header.topic), handles, settlement);
-        Ok((vec![outcome], admission))
+        Ok((vec![outcome], memory_charge))
     };
-    settle(cx, request, jobs, move |answer, settled| {
+    settle(cx, request, submit_to_workers, move |answer, settled| {
         let why = match settled {
             SettleResult { stale: 1.., .. } => REDELIVERED,
             SettleResult { unknown: 1.., .. } => NOT_IN_FLIGHT,

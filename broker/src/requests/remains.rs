@@ -1,6 +1,7 @@
-//! Counts the messages that would be lost if this broker set (a master and its slaves), or some of its queues, were
-//! removed (code 31125). These "remains" are unconsumed, in-flight, delayed, uncommitted, dead-lettered and archived
-//! messages.
+//! Handles the admin request (code 31125) that counts the messages that would be lost if this broker set (a master and
+//! its slaves), or some of its queues, were removed. These *remains* are unconsumed, in-flight (received in pop mode
+//! but not acknowledged), delayed, uncommitted and dead-lettered messages, and those that belong in the *archive*, the
+//! long-term storage.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::waiting::Census;
 use super::broadcasters::Broadcasters;
 use super::context::{Handled, success};
 
-/// How long a count waits until the queues have the messages that were stored before it.
+/// How long a count waits for the messages already in the commit log to be dispatched to their consume queues.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// A stalled archive must not hold up other administrative requests for long.
 const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
@@ -47,15 +48,17 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     if query.only_lag {
         counter.count_unconsumed(&topics);
     } else {
-        topics.extend(topics_of_receivers(broker, &topics));
+        topics.extend(retry_and_dlq_topics_of_pop_groups(broker, &topics));
         let is_counted = |topic: &str, queue_id| {
             topics
                 .get(topic)
-                .map_or(is_whole_set, |first| queue_id >= *first)
+                .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
-        // `census` counts delayed, timed and uncommitted messages; the second call adds those stored since the first. A
-        // message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and to
-        // the dead letters. Counting in that order may see a message twice, but cannot miss it.
+        // `census` counts the messages that wait in internal queues: delayed, timed and uncommitted ones. Its second
+        // call adds those stored since the first.
+        //
+        // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
+        // to the dead letters. Counting in that same order may see a message twice, but cannot miss it.
         let mut census = Census::default();
         wait_for_dispatch(broker)?;
         broker.waiting.extend_census(&mut census, &is_counted)?;
@@ -65,10 +68,10 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         counter.items.extend(census.into_items());
         counter.count_retained(&topics)?;
         if is_whole_set || topics.keys().any(|topic| needs_archive(broker, topic)) {
-            counter.check_unlisted_in_archive();
+            counter.report_unlisted_in_archive();
         }
         if is_whole_set {
-            counter.check_wiped_store();
+            counter.report_wiped_store();
             // Abandoned transactions are reported as dead letters.
             counter.count_all(
                 RemainsKind::DeadLetters,
@@ -114,11 +117,14 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .collect()
 }
 
-/// The retry and dead-letter topics of the groups in receive (pop) mode that read a topic which is removed entirely.
-/// Such a group gets retries and replays only from sets that have the original topic.
-fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
+/// The retry and dead-letter topics of the pop-mode groups of each topic that is removed entirely. Such a group fetches
+/// its retries and replayed dead letters only from sets that have the original topic, so those would be lost too.
+fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
-    for (topic, _) in topics.iter().filter(|(_, first)| **first == 0) {
+    for (topic, _) in topics
+        .iter()
+        .filter(|(_, first_queue_id)| **first_queue_id == 0)
+    {
         for group in broker.offsets.groups_of(topic) {
             if broker.log.tables().receives(&group, topic) {
                 found.extend([(name::retry_topic(&group), 0), (name::dlq_topic(&group), 0)]);
@@ -145,8 +151,8 @@ struct Queue {
 
 impl Counter<'_> {
     fn count_unconsumed(&mut self, topics: &FirstQueues) {
-        for (topic, &first) in topics {
-            let queues = self.queues(topic, first);
+        for (topic, &first_queue_id) in topics {
+            let queues = self.queues(topic, first_queue_id);
             if queues.is_empty() {
                 continue;
             }
@@ -160,7 +166,7 @@ impl Counter<'_> {
             }
             // Without any group, all messages are unconsumed. Dead letters are counted by `count_retained`.
             if groups.is_empty() && !topic.starts_with(name::DLQ_PREFIX) {
-                self.count_all(kind_of_lag(topic), topic, first);
+                self.count_all(kind_of_lag(topic), topic, first_queue_id);
             }
         }
     }
@@ -185,8 +191,9 @@ impl Counter<'_> {
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
-                // Receive mode. Its stats lack the messages that are not in the consume queue yet.
+                // Pop mode. Its stats lack the messages that are not in the consume queue yet.
                 Some(received) => {
+                    // The time at which the last in-flight message becomes visible again.
                     let due_ms =
                         log.tables()
                             .with_in_flight_queue((group, topic), queue.id, |pending| {
@@ -199,8 +206,9 @@ impl Counter<'_> {
                 }
                 // Pull mode.
                 None => {
-                    let named = MessageQueue::new(topic, &self.broker.identity.name, queue.id);
-                    let reported = self.broadcasters.position(group, &named);
+                    let message_queue =
+                        MessageQueue::new(topic, &self.broker.identity.name, queue.id);
+                    let reported = self.broadcasters.position(group, &message_queue);
                     let position =
                         reported.unwrap_or_else(|| positions.position(group, topic, queue.id));
                     end - position.max(start)
@@ -217,28 +225,28 @@ impl Counter<'_> {
 
     /// Counts the messages that must be kept although no consumer waits for them: dead letters and archived topics.
     fn count_retained(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
-        for (topic, &first) in topics {
+        for (topic, &first_queue_id) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
-                let open = self.broker.retries.unhandled_letters(group)?;
+                let unhandled = self.broker.retries.unhandled_letters(group)?;
                 let mut remainder = RemainingMessages::default();
                 remainder.kind = RemainsKind::DeadLetters;
                 remainder.topic = Some(topic.clone());
-                remainder.count = open.iter().map(|range| range.end - range.start).sum();
-                remainder.ends_ms = open
+                remainder.count = unhandled.iter().map(|range| range.end - range.start).sum();
+                remainder.ends_ms = unhandled
                     .last()
                     .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
                 self.add(remainder);
-                // Brokers use only the first queue, but a producer may have sent to others.
+                // The broker writes dead letters only to queue 0, but a producer may have sent directly to the others.
                 self.count_all(RemainsKind::DeadLetters, topic, 1);
             } else if needs_archive(self.broker, topic) && !topic.starts_with(name::RETRY_PREFIX) {
-                self.count_all(RemainsKind::Archived, topic, first);
+                self.count_all(RemainsKind::Archived, topic, first_queue_id);
             }
         }
         Ok(())
     }
 
     /// Reports an unknown count if the archive may hold messages that this broker's tables do not list.
-    fn check_unlisted_in_archive(&mut self) {
+    fn report_unlisted_in_archive(&mut self) {
         if block_on(
             self.broker
                 .archiver
@@ -249,7 +257,7 @@ impl Counter<'_> {
     }
 
     /// Reports an unknown count if this set's store was wiped, since the former store may have had unconsumed messages.
-    fn check_wiped_store(&mut self) {
+    fn report_wiped_store(&mut self) {
         let Broker { log, identity, .. } = self.broker;
         if log
             .tables()
@@ -268,9 +276,9 @@ impl Counter<'_> {
         self.items.push(remainder);
     }
 
-    /// Adds all messages of the topic's queues from id `first` on.
-    fn count_all(&mut self, kind: RemainsKind, topic: &str, first: i32) {
-        let queues = self.queues(topic, first);
+    /// Adds all messages of the topic's queues from `first_queue_id` on.
+    fn count_all(&mut self, kind: RemainsKind, topic: &str, first_queue_id: i32) {
+        let queues = self.queues(topic, first_queue_id);
         let mut remainder = RemainingMessages::default();
         remainder.kind = kind;
         remainder.topic = Some(topic.to_owned());
@@ -291,8 +299,8 @@ impl Counter<'_> {
         }
     }
 
-    /// The topic's non-empty queues from id `first` on.
-    fn queues(&self, topic: &str, first: i32) -> Vec<Queue> {
+    /// The topic's non-empty queues from `first_queue_id` on.
+    fn queues(&self, topic: &str, first_queue_id: i32) -> Vec<Queue> {
         let Broker { store, topics, .. } = self.broker;
         let count = topics
             .queue_count(topic)
@@ -305,7 +313,7 @@ impl Counter<'_> {
                 offsets: store.reader().min_offset(topic, id).get().max(0)..end,
             }
         };
-        (first.max(0)..count.min(MAX_QUEUES))
+        (first_queue_id.max(0)..count.min(MAX_QUEUES))
             .map(queue)
             .filter(|queue| !queue.offsets.is_empty())
             .collect()

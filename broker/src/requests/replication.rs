@@ -16,7 +16,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// How long sends stay paused while the master waits for a slave to take over.
+/// How long sends stay paused while the master waits for a slave to take over: twice the time that the slave has to
+/// catch up.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP_TIMEOUT.as_secs() * 2);
 
 /// Handles one step of a handover in a separate task (code 31024).
@@ -24,14 +25,14 @@ pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Re
     let responder = cx.audited_responder(&command);
     let broker = cx.broker.clone();
     spawn(async move {
-        let handled = take_step(&broker, &command).await;
+        let handled = apply_handover_step(&broker, &command).await;
         responder.respond(handled);
     });
     Ok(())
 }
 
 /// Applies the role change that the step asks for, and answers with the end offset of the log.
-pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handled {
+pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: HandOverRequest<'_> = command.header()?;
     if header.broker_name != broker.identity.name {
         return Err(Refusal::error(format!(
@@ -43,10 +44,11 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };
-    // `pause` stops sends so that the successor can catch up, and `resume` calls the handover off. `stepDown` makes
-    // this master a slave after such a pause, and `follow` without one. With `elected`, another broker announces that
-    // it has won an election.
-    // `header.elected` is a time for `stepDown` and `follow`, and an epoch for `elected`.
+    // The steps are:
+    // * `pause`: stop accepting sends, so that the successor can catch up.
+    // * `resume`: the handover is called off.
+    // * `stepDown`, `follow`: become a slave, after a pause or without one. `header.elected` is the election's time.
+    // * `elected`: another broker has won an election. `header.elected` is its epoch.
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,

@@ -1,6 +1,6 @@
 //! Admin requests that reset a consumer group's offsets, and that ask its clients for their offsets. For a group in
-//! pull mode, the broker computes the new offsets and sends them to the clients, which apply them. A group in receive
-//! (pop) mode is reset at the broker.
+//! pull mode, the broker computes the new offsets and sends them to the clients, which apply them. In receive mode
+//! (RocketMQ's POP), the broker tracks each delivery itself, so the reset is applied at the broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use crate::services::Broker;
 use crate::state::{MAX_QUEUES, Step};
 
 use super::context::{Handled, PendingResponse, success};
-use super::offsets::unreadable;
+use super::offsets::store_read_refusal;
 
 /// First client version that knows these requests (V3_0_7_SNAPSHOT).
 const MIN_CLIENT_VERSION: i32 = 28;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn too_old(version: i32) -> Refusal {
+fn client_too_old(version: i32) -> Refusal {
     Refusal::error(format!(
         "the client does not support this feature. version={version}"
     ))
 }
 
-pub(super) fn check_known(broker: &Broker, group: &str) -> Result<(), Refusal> {
+pub(super) fn check_group_exists(broker: &Broker, group: &str) -> Result<(), Refusal> {
     let is_known = broker.groups.get(group).is_some()
         || broker.clients.is_online(group)
         || !broker.offsets.topics_of(group).is_empty();
@@ -48,7 +48,7 @@ pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
         .iter()
         .find(|member| member.version < MIN_CLIENT_VERSION)
     {
-        Some(member) => Err(too_old(member.version)),
+        Some(member) => Err(client_too_old(member.version)),
         None => Ok(()),
     }
 }
@@ -65,7 +65,11 @@ pub(super) fn notify_members(members: &[Member], header: &ResetOffsetRequest<'_>
     }
 }
 
-pub(super) fn check_queue(broker: &Broker, topic: &str, queue_id: i32) -> Result<(), Refusal> {
+pub(super) fn check_queue_exists(
+    broker: &Broker,
+    topic: &str,
+    queue_id: i32,
+) -> Result<(), Refusal> {
     let known = broker.topics.get(topic);
     if known.is_some_and(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
         return Ok(());
@@ -116,7 +120,7 @@ fn new_offset(
         broker
             .positions
             .first_since(topic, queue_id, header.timestamp)
-            .map_err(|error| unreadable(&error))?
+            .map_err(|error| store_read_refusal(&error))?
     };
     // Without `isForce`, a reset only moves backwards.
     if header.is_force {
@@ -130,19 +134,19 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     let durability = broker.log.capture_durability();
     let header: ResetOffsetRequest<'_> = command.header()?;
     let group = header.group;
-    let name = header.topic;
-    let topic = broker.topics.get(name).ok_or_else(|| {
+    let topic_name = header.topic;
+    let topic = broker.topics.get(topic_name).ok_or_else(|| {
         Refusal::error(format!(
-            "[reset-offset] reset offset failed, no topic in this broker. topic={name}"
+            "[reset-offset] reset offset failed, no topic in this broker. topic={topic_name}"
         ))
     })?;
-    check_known(broker, group)?;
+    check_group_exists(broker, group)?;
     let members = broker.clients.members_of(group);
     check_versions(&members)?;
     let only_queue = header.queue_id.filter(|queue_id| *queue_id >= 0);
     let queue_ids = match only_queue {
         Some(queue_id) => {
-            check_queue(broker, name, queue_id)?;
+            check_queue_exists(broker, topic_name, queue_id)?;
             queue_id..queue_id + 1
         }
         None if explicit_offset(&header).is_some() => {
@@ -154,36 +158,39 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     };
     let mut table = BTreeMap::new();
     for queue_id in queue_ids {
-        let queue = MessageQueue::new(name, &broker.identity.name, queue_id);
+        let queue = MessageQueue::new(topic_name, &broker.identity.name, queue_id);
         table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
-    let is_receive_mode = broker.receives.receive_mode(group, name).is_some();
+    let is_receive_mode = broker.receives.receive_mode(group, topic_name).is_some();
     // Set if the broker stores the offsets itself: the log offset that must be durable before the answer.
     let mut log_end = None;
     // The group is configured for receive mode, or has used it.
-    if is_receive_mode || broker.log.tables().receives(group, name) {
+    if is_receive_mode || broker.log.tables().receives(group, topic_name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
         log_end = Some(
             broker
                 .receives
-                .move_pop_position(group, name, steps.collect())?,
+                .move_pop_position(group, topic_name, steps.collect())?,
         );
     } else if members.is_empty() && only_queue.is_some() {
-        // Store the offset here: for a single queue, RocketMQ's tool treats "not online" as a failure.
+        // No client is online to apply the reset. For a single queue, RocketMQ's admin tool treats the answer "not
+        // online" as a failure, so the broker stores the offset itself.
         let mut writer = broker.log.writer()?;
         for (queue, offset) in &table {
-            broker
-                .positions
-                .write_offset(&mut writer, (group, name, queue.queue_id), *offset)?;
+            broker.positions.write_offset(
+                &mut writer,
+                (group, topic_name, queue.queue_id),
+                *offset,
+            )?;
         }
         log_end = Some(writer.end());
     } else if members.is_empty() {
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(
-                "Consumer not online, so can not reset offset, Group: {group} Topic: {name} Timestamp: {}",
+                "Consumer not online, so can not reset offset, Group: {group} Topic: {topic_name} Timestamp: {}",
                 header.timestamp
             ),
         ));
@@ -199,7 +206,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     notify_members(&members, &header, &bytes);
     tracing::info!(
         group,
-        topic = name,
+        topic = topic_name,
         timestamp = header.timestamp,
         queue_id = only_queue,
         offset = explicit_offset(&header),
@@ -232,11 +239,12 @@ pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handle
             continue;
         }
         if member.version < MIN_CLIENT_VERSION {
-            return Err(too_old(member.version));
+            return Err(client_too_old(member.version));
         }
-        let question = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
-            .with_serialize(member.connection.peer_serialize());
-        let answer = runtime.block_on(member.connection.call(question, STATUS_TIMEOUT));
+        let status_request =
+            Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
+                .with_serialize(member.connection.peer_serialize());
+        let answer = runtime.block_on(member.connection.call(status_request, STATUS_TIMEOUT));
         match answer.map(|answer| (answer.code, GetConsumerStatusBody::from_json(&answer.body))) {
             Ok((response::SUCCESS, Ok(status))) => {
                 body.consumer_table

@@ -14,15 +14,15 @@ use tokio::time::timeout;
 use crate::base::{Refusal, may_block, spawn};
 use crate::services::Broker;
 
-use super::clients::consumer_group_left;
-use super::context::{RequestContext, admit, success};
+use super::clients::on_consumer_left;
+use super::context::{RequestContext, reserve_request_bytes, success};
 
-/// A request that was authorised just before a change may start to wait just after it. So the sweep is repeated after
-/// this time.
+/// A request that was authorised just before the access rules changed may start its long poll just after the check of
+/// all clients. So that check is repeated after this time.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 
-/// Sweeps the clients after each change of the access rules, until the broker stops.
+/// Checks all connected clients after each change of the access rules, until the broker stops.
 pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     let Some(control) = &broker.access else {
         return;
@@ -38,7 +38,8 @@ pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
-/// Runs one sweep. Queue locks are left to expire, because their holder may still be working on messages.
+/// Checks all clients once, and evicts those that lack a right. Their queue locks are left to expire, because the
+/// holder may still be working on messages.
 fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();
@@ -53,7 +54,8 @@ fn evict_unauthorized(broker: &Broker) {
             if member.rights.require(needed).is_err()
                 && clients.unregister_consumer(&group, &member.connection)
             {
-                consumer_group_left(broker, &group);
+                on_consumer_left(broker, &group);
+                // Schedule the notification that makes the remaining members rebalance.
                 broker.notices.add(&group);
             }
         }
@@ -74,7 +76,7 @@ fn evict_unauthorized(broker: &Broker) {
 }
 
 /// Handles a heartbeat with [`WATCH_RIGHTS`]: a long poll that is refused as soon as the client loses a right that the
-/// heartbeat needs. A proxy does not know the accounts, and learns of revocations in this way.
+/// heartbeat needs. A proxy has no access rules of its own, so it sends this for its clients to learn of revocations.
 pub(super) fn watch_rights(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -88,8 +90,8 @@ pub(super) fn watch_rights(
         let why = format!("{WATCH_RIGHTS} must be from 0 to {MAX_WATCH_MS}");
         return Err(Refusal::error(why));
     };
-    let admission = admit(cx.broker, request)?;
-    // A copy does not keep the read buffer alive.
+    let memory_charge = reserve_request_bytes(cx.broker, request)?;
+    // Copy the request, because the original would keep the connection's whole read buffer alive during the poll.
     let mut heartbeat =
         Command::request(request.code).with_body(Bytes::copy_from_slice(&request.body));
     for (name, value) in request.ext.iter() {
@@ -97,12 +99,12 @@ pub(super) fn watch_rights(
     }
     let still_allowed = success(request);
     let ended = cx.broker.stopping.child_token();
-    // Replacing the guard ends the connection's previous watch.
+    // Dropping the previous guard cancels the connection's previous watch.
     cx.session.rights_watch = Some(ended.clone().drop_guard());
     let rights = cx.rights.clone();
     let responder = cx.answers.later(id).held();
     spawn(async move {
-        let _admission = admission;
+        let _memory_charge = memory_charge;
         let revoked = rights.wait_until_denied(|rights| rights.require_named(&heartbeat));
         let watching = timeout(Duration::from_millis(millis), revoked);
         responder.respond(match ended.run_until_cancelled(watching).await {

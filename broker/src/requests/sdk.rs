@@ -1,5 +1,6 @@
-//! Serves the proxy for gRPC (SDK) clients, code 31040: returns the settings that a client needs of a topic or a
-//! consumer group, such as message type and retry backoffs. Creates topic and group on first use.
+//! Handles `DESCRIBE_FOR_SDK` (code 31040), with which the gRPC proxy fetches the settings that its client needs of a
+//! topic or a consumer group, such as message type and retry backoffs. Creates the topic and the group on first use.
+//! Brokers use the same request to copy a group's settings from each other.
 
 use std::sync::Arc;
 
@@ -45,8 +46,10 @@ fn group_settings(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
 fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let header: DescribeForSdkRequest<'_> = request.header()?;
     if let Some(expression) = header.exp {
+        // Compile the client's filter only to validate it.
         compile_request_filter(expression, header.exp_type, false, &broker.config.get())?;
     }
+    // If a topic is created below, the answer waits until it is fsynced and registered with the name servers.
     let durability = broker
         .log
         .capture_durability()
@@ -57,6 +60,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         .filter(|topic| header.creates && !broker.topics.contains(topic));
     if let Some(topic) = new_topic {
         name::check_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
+        // Auto-create the topic, as a send to it would.
         broker.metadata.topic_for_send(Wanted {
             topic,
             default_topic: name::AUTO_CREATE_TOPIC,

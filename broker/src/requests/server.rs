@@ -1,6 +1,13 @@
-//! Connects the broker to the remoting server: checks each request's rights, and dispatches it to the handler of its
-//! code. One socket read can contain many requests. Sends, and requests that must wait, are collected and handled in
-//! `end_of_read`.
+//! Connects the broker to the TCP ("remoting") server: checks each request's rights, and dispatches it to the handler
+//! of its code.
+//!
+//! One socket read can contain many requests. Most are handled at once. The connection's `Session` collects the others
+//! until `end_of_read`:
+//!
+//! - `sends`, which are appended to the log together;
+//! - `held`: requests that arrive before the broker has caught up with the catalog, the cluster-wide metadata;
+//! - `queued`: requests that must take effect after the sends before them;
+//! - `forwarded`: requests that a slave passes on to its master.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +26,7 @@ use crate::base::{Peer, Refusal};
 use crate::requests::context::{Queued, Session};
 use crate::services::Broker;
 
-use super::clients::consumer_group_left;
+use super::clients::on_consumer_left;
 use super::context::RequestContext;
 use super::{
     access, admin, archive, assignment, catalog, catching_up, clients, expiry, filter_servers,
@@ -38,8 +45,8 @@ impl BrokerService {
         Self { broker }
     }
 
-    /// Serves the requests that were held until the broker has caught up with the catalog (the cluster-wide metadata).
-    /// Rights are checked after the wait, so that the catalog's users apply.
+    /// Waits for the broker to catch up with the catalog, and then serves or refuses the held requests. Rights are
+    /// checked after the wait, so that the catalog's users apply.
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let held = session.held.take().unwrap_or_default();
         if !held.is_empty() {
@@ -62,14 +69,14 @@ impl BrokerService {
     /// queued request stay in the session.
     async fn serve_queued(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let mut sends = std::mem::take(&mut session.sends.requests).into_iter();
-        let mut served = 0;
+        let mut appended_sends = 0;
         for queued in std::mem::take(&mut session.queued) {
-            if queued.sends_before > served {
+            if queued.sends_before > appended_sends {
                 session
                     .sends
                     .requests
-                    .extend(sends.by_ref().take(queued.sends_before - served));
-                served = queued.sends_before;
+                    .extend(sends.by_ref().take(queued.sends_before - appended_sends));
+                appended_sends = queued.sends_before;
                 send::append_collected(&self.broker, session, answers).await;
             }
             answers.answers_to(queued.command.code);
@@ -99,8 +106,8 @@ impl Service for BrokerService {
         }
     }
 
-    /// The fast path: collects a send in the common format straight from its frame. After `false`, the frame is parsed
-    /// and passed to `request`.
+    /// The fast path: if the frame is a send in the most common encoding (`UsualSend`), collects it without building a
+    /// `Command`. If this returns false, the server parses the frame and calls `request`.
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
         if session.held.is_some() {
             return false;
@@ -109,14 +116,15 @@ impl Service for BrokerService {
             Some(control) => access::allowed_send_from(control, session.source(), frame),
             None => UsualSend::read(frame),
         };
-        send.map(|send| session.sends.push_usual(send)).is_some()
+        send.map(|send| session.sends.push_fast_path(send))
+            .is_some()
     }
 
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
         // Restore a code that the client has truncated to the 16 bits of a binary header.
         command.code = untruncated_code(&command);
-        // Answered without authentication: the client may have reached another cluster's broker, where it has no
-        // account.
+        // A client asks for the fingerprint to verify that an address leads to the expected broker. No authentication
+        // is required, since it may have reached another cluster's broker, where it has no account.
         if command.code == request::GET_BROKER_FINGERPRINT {
             let answer = Command::response_to(&command, response::SUCCESS)
                 .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
@@ -140,8 +148,8 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // A repeated change of users may be signed with the password that it has just replaced. Its handler checks
-            // the rights again.
+            // Admin tools send a change of users to each replica, so a repeat may still be signed with a password that
+            // the change has replaced. Let it through; its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
@@ -191,7 +199,7 @@ impl Service for BrokerService {
         filter_servers::connection_closed(&self.broker, connection);
         self.broker.held.connection_closed(connection.id());
         for group in self.broker.clients.connection_closed(connection) {
-            consumer_group_left(&self.broker, &group);
+            on_consumer_left(&self.broker, &group);
             self.broker.notices.add(&group);
         }
     }
@@ -204,8 +212,8 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.session.sends.push(command);
             Ok(())
         }
-        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer, so it must not be forwarded to the
-        // master.
+        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer. Handle it locally, since forwarding
+        // would wait for one.
         request::END_TRANSACTION if !transactions::is_commit_or_rollback(&command) => {
             transactions::end(cx, &command)
         }
@@ -228,14 +236,16 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
-        request::SET_MESSAGE_REQUEST_MODE => settings::serve(cx, command, assignment::set_mode),
+        request::SET_MESSAGE_REQUEST_MODE => {
+            settings::serve(cx, command, assignment::parse_set_mode)
+        }
         request::GET_RECEIVED_QUEUES => {
             cx.run_blocking_with_rights(command, received_queues::received_queues)
         }
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
         request::UPDATE_CONSUMER_OFFSET => cx.run_inline(&command, offsets::update),
-        request::GET_MAX_OFFSET => offsets::max(cx, &command),
-        request::GET_MIN_OFFSET => offsets::min(cx, &command),
+        request::GET_MAX_OFFSET => offsets::max_offset(cx, &command),
+        request::GET_MIN_OFFSET => offsets::min_offset(cx, &command),
         request::SEARCH_OFFSET_BY_TIMESTAMP => cx.run_blocking(command, offsets::search),
         request::GET_EARLIEST_MSG_STORETIME => {
             cx.run_blocking(command, offsets::earliest_store_time)
@@ -274,8 +284,10 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::CONSUMER_SEND_MSG_BACK => cx.run_blocking(command, retries::send_back),
         request::RECALL_MESSAGE => cx.run_blocking(command, timers::recall),
         request::GET_WAITING_MESSAGES => cx.run_blocking_with_rights(command, timers::list),
-        request::UPDATE_AND_CREATE_TOPIC => settings::serve(cx, command, topics::set),
-        request::UPDATE_AND_CREATE_TOPIC_LIST => settings::serve(cx, command, topics::set_list),
+        request::UPDATE_AND_CREATE_TOPIC => settings::serve(cx, command, topics::parse_upsert),
+        request::UPDATE_AND_CREATE_TOPIC_LIST => {
+            settings::serve(cx, command, topics::parse_upsert_list)
+        }
         request::DELETE_TOPIC_IN_BROKER => cx.run_blocking_with_rights(command, topics::delete),
         request::PREVIEW_EXPIRY => cx.run_blocking_with_rights(command, expiry::preview),
         request::PURGE_TOPIC => cx.run_blocking(command, topics::purge),
@@ -327,7 +339,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => {
             cx.run_blocking(command, access::update_white_list)
         }
-        request::GET_BROKER_CLUSTER_ACL_INFO => cx.run_blocking(command, access::info),
+        request::GET_BROKER_CLUSTER_ACL_INFO => cx.run_blocking(command, access::get_acl_versions),
         request::AUTH_CREATE_USER
         | request::AUTH_UPDATE_USER
         | request::AUTH_DELETE_USER
@@ -358,12 +370,14 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::BACK_UP_USERS => cx.run_blocking(command, admin::backup::users),
         request::GET_ARCHIVE_STATUS => cx.run_blocking_with_rights(command, archive::status),
         request::VERIFY_ARCHIVE => cx.run_blocking(command, archive::verify),
-        request::ADOPT_ARCHIVE => cx.await_peer(Peer::Archive, command, |broker, request| {
-            Box::pin(archive::adopt(broker, request))
-        }),
+        request::ADOPT_ARCHIVE => {
+            cx.run_awaiting_peer(Peer::Archive, command, |broker, request| {
+                Box::pin(archive::adopt(broker, request))
+            })
+        }
         request::FIND_ARCHIVE_ORPHANS => cx.run_blocking(command, archive::orphans),
         request::RECOVER_EXPIRED_MESSAGES => {
-            cx.await_peer(Peer::Archive, command, |broker, request| {
+            cx.run_awaiting_peer(Peer::Archive, command, |broker, request| {
                 Box::pin(archive::recover(broker, request))
             })
         }
@@ -381,9 +395,11 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::DEPLOY_FILTER
         | request::DELETE_FILTER
         | request::ATTACH_FILTER
-        | request::DETACH_FILTER => settings::serve(cx, command, filters::change),
+        | request::DETACH_FILTER => settings::serve(cx, command, filters::parse_change),
         request::GET_DEPLOYED_FILTERS => filters::query(cx, command),
-        request::GET_FILTER_MODULE => cx.run_blocking_with_rights(command, filters::module),
+        request::GET_FILTER_MODULE => {
+            cx.run_blocking_with_rights(command, filters::download_module)
+        }
         code => Err(access::not_supported(code)),
     }
 }

@@ -1,6 +1,9 @@
 //! The common write path for changes of topics, groups, quotas and filters. Handlers only parse their request into a
-//! `SettingChange`. This file writes it either to the catalog (the cluster-wide metadata on the name servers), or
-//! directly to the journal (the metadata log of this broker set: a master and its slaves).
+//! `SettingChange`. If the cluster has a catalog (cluster-wide metadata on the name servers), the change is written
+//! there. Otherwise it goes directly to the journal, the metadata log of this broker set (a master and its slaves).
+//!
+//! The answer waits until the change is durable. The `and_…` calls add further waits: for registration with the name
+//! servers, for groups that read a new topic elsewhere to get offsets here, or for the archive to record a deletion.
 
 use std::sync::Arc;
 
@@ -35,6 +38,7 @@ pub(super) enum SettingChange {
         group: String,
         removes_offsets: bool,
     },
+    /// Sets whether a group consumes a topic by pull or by POP.
     Mode {
         group: String,
         topic: String,
@@ -44,7 +48,7 @@ pub(super) enum SettingChange {
         account: String,
         changes: Attributes,
     },
-    /// The module is the body of the request.
+    /// Deploys a filter. Its WebAssembly module is the body of the request.
     DeployFilter {
         name: String,
         version: i32,
@@ -110,36 +114,45 @@ impl SettingChange {
         sender: &AuthorizedRequest,
         answer: Command,
     ) -> Result<PendingResponse, Refusal> {
-        let after = |change| PendingResponse::after(change, answer);
+        let answer_after = |change| PendingResponse::after(change, answer);
         Ok(match self {
             Self::Topics { topics, .. } => {
                 broker.metadata.check_topics(&topics)?;
                 broker.catalog.check_placements(&topics)?;
-                after(broker.metadata.set_topics(topics, &sender.rights)?).and_readers_adopted()
+                answer_after(broker.metadata.set_topics(topics, &sender.rights)?)
+                    .and_groups_discovered()
             }
-            Self::DeleteTopic { topic, .. } => after(broker.catalog.delete_local_topic(&topic)?)
-                .and_recorded_in_archive(Removal::Deletion { topic }),
+            Self::DeleteTopic { topic, .. } => {
+                answer_after(broker.catalog.delete_local_topic(&topic)?)
+                    .and_recorded_in_archive(Removal::Deletion { topic })
+            }
             Self::Groups(groups) => {
                 let (change, changes_topic) = broker.metadata.set_groups(groups)?;
-                after(change).and_registered(changes_topic)
+                answer_after(change).and_registered(changes_topic)
             }
             Self::DeleteGroup {
                 group,
                 removes_offsets,
-            } => after(broker.metadata.delete_group(&group, removes_offsets)?),
-            Self::Mode { group, topic, mode } => after(write_mode(broker, &group, &topic, mode)?),
+            } => answer_after(broker.metadata.delete_group(&group, removes_offsets)?),
+            Self::Mode { group, topic, mode } => {
+                answer_after(write_consume_mode(broker, &group, &topic, mode)?)
+            }
             Self::Quotas { account, changes } => {
                 check_account(broker, &account, &changes)?;
-                after(broker.quotas.change_account(&account, &changes)?)
+                answer_after(broker.quotas.change_account(&account, &changes)?)
             }
             Self::DeployFilter { name, version } => {
                 let module = &sender.request.body;
                 let version = broker.filters.new_version(name, version, module);
-                after(broker.filters.deploy(version, module)?)
+                answer_after(broker.filters.deploy(version, module)?)
             }
-            Self::DeleteFilter { name, version } => after(broker.filters.delete(&name, version)?),
-            Self::AttachFilter(attachment) => after(broker.filters.attach(attachment)?),
-            Self::DetachFilter { group, topic } => after(broker.filters.detach(&group, &topic)?),
+            Self::DeleteFilter { name, version } => {
+                answer_after(broker.filters.delete(&name, version)?)
+            }
+            Self::AttachFilter(attachment) => answer_after(broker.filters.attach(attachment)?),
+            Self::DetachFilter { group, topic } => {
+                answer_after(broker.filters.detach(&group, &topic)?)
+            }
         })
     }
 
@@ -150,8 +163,9 @@ impl SettingChange {
         answer: Command,
     ) -> Result<PendingResponse, Refusal> {
         let catalog = &broker.catalog;
-        let after = |change| PendingResponse::after(change, answer.clone());
-        // These permits limit the threads that wait for filter servers.
+        let answer_after = |change| PendingResponse::after(change, answer.clone());
+        // Deploying or attaching a filter blocks a thread until a filter server answers. These permits limit such
+        // threads.
         let permits = broker.peer_permits.semaphore(Peer::FilterServers);
         Ok(match self {
             Self::Topics { topics, sets } => {
@@ -160,34 +174,34 @@ impl SettingChange {
                     Some(remark) => answer.with_remark(remark),
                     None => answer,
                 };
-                PendingResponse::after(change, answer).and_readers_adopted()
+                PendingResponse::after(change, answer).and_groups_discovered()
             }
             Self::DeleteTopic { topic, at_all_sets } => {
                 let change = match at_all_sets {
                     true => catalog.delete_everywhere(&topic, sender).await?,
                     false => catalog.delete_placement(&topic, sender).await?,
                 };
-                after(change)
+                answer_after(change)
                     .and_registered(true)
                     .and_recorded_in_archive(Removal::Deletion { topic })
             }
             Self::Groups(groups) => {
-                after(catalog.set_groups(groups, sender).await?).and_registered(true)
+                answer_after(catalog.set_groups(groups, sender).await?).and_registered(true)
             }
             Self::DeleteGroup {
                 group,
                 removes_offsets,
-            } => after(
+            } => answer_after(
                 catalog
                     .delete_group(&group, removes_offsets, sender)
                     .await?,
             ),
             Self::Mode { group, topic, mode } => {
-                after(catalog.set_mode(&group, &topic, mode, sender).await?)
+                answer_after(catalog.set_mode(&group, &topic, mode, sender).await?)
             }
             Self::Quotas { account, changes } => {
                 let check = || check_account(broker, &account, &changes);
-                after(
+                answer_after(
                     catalog
                         .change_quota(&account, &changes, sender, check)
                         .await?,
@@ -197,23 +211,23 @@ impl SettingChange {
                 let _permit = permits.acquire().await;
                 let module = &sender.request.body;
                 let version = may_block(|| broker.filters.new_version(name, version, module));
-                after(catalog.deploy_filter(&version, module, sender).await?)
+                answer_after(catalog.deploy_filter(&version, module, sender).await?)
             }
             Self::DeleteFilter { name, version } => {
-                after(catalog.delete_filter(&name, version, sender).await?)
+                answer_after(catalog.delete_filter(&name, version, sender).await?)
             }
             Self::AttachFilter(attachment) => {
                 let _permit = permits.acquire().await;
-                after(catalog.attach_filter(attachment, sender).await?)
+                answer_after(catalog.attach_filter(attachment, sender).await?)
             }
             Self::DetachFilter { group, topic } => {
-                after(catalog.detach_filter(&group, &topic, sender).await?)
+                answer_after(catalog.detach_filter(&group, &topic, sender).await?)
             }
         })
     }
 }
 
-fn write_mode(
+fn write_consume_mode(
     broker: &Broker,
     group: &str,
     topic: &str,
@@ -234,7 +248,7 @@ fn write_mode(
 
 /// Refuses to set a quota for an account that does not exist.
 fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
-    // The quotas of a deleted account can still be removed.
+    // The request only removes quotas, which is allowed even for a deleted account.
     if !changes.keys().any(|key| key.starts_with('+')) {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Admin requests that create, change, delete, purge and show topics (`AdminBrokerProcessor` of RocketMQ). A "set" is a
-//! master and its slaves, and the catalog is the cluster-wide metadata.
+//! broker set: a master and its slaves. The catalog is the cluster-wide metadata, which says which sets host each
+//! topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +24,11 @@ use crate::services::Broker;
 use super::context::{Handled, PendingResponse, Removal, may_leave_to_master, success};
 use super::settings::SettingChange;
 
-/// How long a purge by time waits until the queues have the messages that were stored before it.
+/// A purge by time searches the consume queues, so it first waits up to this long until they have all stored messages.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
 /// Parses a request to create or update one topic (code 17).
-pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: CreateTopicRequest<'_> = request.header()?;
     let filter_type = TopicFilterType::from_name(header.topic_filter_type).ok_or_else(|| {
@@ -46,15 +47,18 @@ pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, R
     });
     let changes = header.attributes.map(attribute_changes).transpose();
     topic.extras.attributes = changes.map_err(Refusal::error)?;
-    Ok(set_all(vec![topic], request))
+    Ok(upsert_change(vec![topic], request))
 }
 
 /// Parses a request to create or update several topics (code 18 of RocketMQ 5.x).
-pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+pub(super) fn parse_upsert_list(
+    broker: &Broker,
+    request: &Command,
+) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = TopicsToSet::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a list of topics: {error}")))?;
-    Ok(set_all(list.topics, request))
+    Ok(upsert_change(list.topics, request))
 }
 
 /// Deletes a topic from this set or, if the request asks for that, from all sets (code 215).
@@ -68,8 +72,9 @@ pub(crate) fn delete(
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
         // The tools of RocketMQ 5.x send this to the master and every slave, in any order, and stop at the first error.
-        // So a slave reports success, and gets the deletion by replication. The refusal's remark and kind stay in the
-        // answer, for a client that has mistaken this slave for the master.
+        // So a slave reports success if it can assume that the master gets the request too, and later receives the
+        // deletion by replication. Only the code changes: the remark still explains the refusal to a client that has
+        // mistaken this slave for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;
@@ -100,7 +105,8 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
     )
 }
 
-/// Returns a topic's settings (code 351 of RocketMQ 5.x). With `SETS_FIELD`, returns its catalog entry instead.
+/// Returns a topic's settings (code 351 of RocketMQ 5.x). If the request has the field `SETS_FIELD`, returns the
+/// topic's catalog entry instead.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicConfigRequest<'_> = request.header()?;
     let body = if request.ext.contains(SETS_FIELD) {
@@ -112,7 +118,8 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
         entry.map(|entry| entry.value.0.into_bytes())
     } else {
         let topic = broker.topics.entry(header.topic);
-        // Hide a topic that the catalog has taken away from this set, which only keeps its messages.
+        // Hide a topic that the catalog no longer assigns to this set. It stays in the table only for its stored
+        // messages.
         topic
             .filter(|topic| !broker.log.catch_up.is_unassigned(topic))
             .map(|topic| topic.to_wire())
@@ -124,7 +131,8 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body))
 }
 
-fn set_all(topics: Vec<FullTopic>, request: &Command) -> SettingChange {
+/// The change that creates or updates `topics` at the sets that the request names, by default at this one.
+fn upsert_change(topics: Vec<FullTopic>, request: &Command) -> SettingChange {
     let sets = request
         .ext
         .get(SETS_FIELD)

@@ -28,7 +28,7 @@ pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Opt
     allowed_send_from(control, peer.into(), frame)
 }
 
-/// Like [`allowed_send`], but `source` may also be a client behind a gateway.
+/// Like [`allowed_send`], but `source` may also name the client for which a proxy's gateway relays the request.
 pub(crate) fn allowed_send_from(
     control: &AccessControl,
     source: Source,
@@ -36,10 +36,10 @@ pub(crate) fn allowed_send_from(
 ) -> Option<UsualSend> {
     let mut texts = FieldTexts::default();
     let send = UsualSend::read_with_texts(frame, &mut texts)?;
-    let all = send.ext_fields(&texts);
-    let fields = || all.iter().copied();
+    let ext_fields = send.ext_fields(&texts);
+    let fields = || ext_fields.iter().copied();
     let field = |name: &str| Some(fields().find(|(known, _)| *known == name)?.1);
-    let checked = Request {
+    let acl_request = Request {
         code: send.code,
         fields,
         body: &send.body,
@@ -47,12 +47,12 @@ pub(crate) fn allowed_send_from(
     };
     control
         .authorize_via(
-            &checked,
+            &acl_request,
             source.gateway_client,
             rights_in_fields(send.code, field),
         )
         .ok()?;
-    drop(all);
+    drop(ext_fields);
     Some(send)
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         return Ok(Rights::UNLIMITED);
     };
     let code = command.code;
-    let checked = Request {
+    let acl_request = Request {
         code,
         fields: || command.ext.iter(),
         body: &command.body,
@@ -72,7 +72,8 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     if let Some((client, request)) = unwrap_forwarded(control, source, command) {
         return check(broker, client, &request);
     }
-    // Answer a proxy's probe before authentication. A proxy has no account, so its probes would fill the audit log.
+    // A proxy probes whether the broker is reachable. It has no account, so authenticating its probes would fill the
+    // audit log with refusals. Answer them with "not supported" instead.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
         return Err(not_supported(code));
     }
@@ -93,15 +94,15 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         }
         caller
     } else {
-        // A shortcut for allowed sends. A denied send goes on, to get the reason.
+        // Fast path for an allowed send. A denied send falls through to the full check, which reports the reason.
         if is_send
             && control
-                .authorize_via(&checked, source.gateway_client, required_rights())
+                .authorize_via(&acl_request, source.gateway_client, required_rights())
                 .is_ok()
         {
             return Ok(Rights::UNLIMITED);
         }
-        control.identify_via(&checked, source.gateway_client)?
+        control.identify_via(&acl_request, source.gateway_client)?
     };
     if is_send {
         control.require(&caller, required_rights())?;
@@ -111,7 +112,8 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     let requirements = match requirements_of(code) {
         Some(requirements) => requirements,
         None if rights.is_admin() => &[],
-        // The table lacks this code. Answer "not supported" and not "denied", because clients probe for codes.
+        // The code is unknown. Answer "not supported" rather than "denied", because clients try requests to find out
+        // which features a broker has.
         None => return Err(not_supported(code)),
     };
     // Authorise the topics and groups that the request names, and then the stored messages that it refers to.

@@ -1,6 +1,6 @@
 //! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
-//! topics. This happens before the handler runs, because a former master forwards requests to the new master under its
-//! own signature.
+//! topics. This cannot be left to the handlers: a former master forwards requests to the new master under its own
+//! signature, so the client's rights must be checked before that.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) fn require(
     command: &Command,
 ) -> Result<(), Refusal> {
     let message = match command.code {
-        request::VIEW_MESSAGE_BY_ID => read(
+        request::VIEW_MESSAGE_BY_ID => read_message(
             broker,
             command,
             command.header::<ViewMessageRequest>()?.offset,
@@ -45,11 +45,11 @@ pub(super) fn require(
                 .unwrap_or_default()
                 .parse::<OffsetId>();
             let id = id.map_err(|error| Refusal::error(error.to_string()))?;
-            read(broker, command, id.physical_offset)?
+            read_message(broker, command, id.physical_offset)?
         }
         request::CONSUMER_SEND_MSG_BACK => {
             let header: ConsumerSendMsgBackRequest<'_> = command.header()?;
-            let message = read(broker, command, header.offset)?;
+            let message = read_message(broker, command, header.offset)?;
             // Also require the right on the topic in which the record is stored: a delayed or half message that is
             // still in a system topic cannot have been consumed.
             rights.require([level.on_topic(message.topic())])?;
@@ -64,6 +64,7 @@ pub(super) fn require(
                 return Ok(());
             }
             wait_for_replication(broker, header.commit_log_offset);
+            // The transaction's half (uncommitted) message.
             broker.transactions.half_of(&header)?
         }
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
@@ -81,7 +82,10 @@ pub(super) fn require(
     };
     rights.require(rights.on_message(level, &message))?;
     if !rights.is_admin() && !is_in_its_queue(broker, &message)? {
-        return Err(missing(message.physical_offset(), ": no queue has it"));
+        return Err(message_not_found(
+            message.physical_offset(),
+            ": no queue has it",
+        ));
     }
     Ok(())
 }
@@ -110,7 +114,7 @@ fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<
     Ok(())
 }
 
-fn missing(log_offset: i64, why: &str) -> Refusal {
+fn message_not_found(log_offset: i64, why: &str) -> Refusal {
     Refusal::error(format!(
         "can not find message by the offset, {log_offset}{why}"
     ))
@@ -118,7 +122,11 @@ fn missing(log_offset: i64, why: &str) -> Refusal {
 
 /// Reads the message at `log_offset`. A missing message must be refused here: by the time the handler runs, another
 /// account's message may have that offset.
-fn read(broker: &Broker, command: &Command, log_offset: i64) -> Result<MessageView, Refusal> {
+fn read_message(
+    broker: &Broker,
+    command: &Command,
+    log_offset: i64,
+) -> Result<MessageView, Refusal> {
     wait_for_replication(broker, log_offset);
     let likely_topic = command.ext.get("originTopic").or(command.ext.get("topic"));
     may_block(|| {
@@ -126,14 +134,14 @@ fn read(broker: &Broker, command: &Command, log_offset: i64) -> Result<MessageVi
             .archive_reads
             .message_at(&broker.store, log_offset, likely_topic)
     })
-    .map_err(|error| missing(log_offset, &format!(": {error}")))?
-    .ok_or_else(|| missing(log_offset, ""))
+    .map_err(|error| message_not_found(log_offset, &format!(": {error}")))?
+    .ok_or_else(|| message_not_found(log_offset, ""))
 }
 
 /// Waits briefly for the record on a broker that forwards sends, since it may not have replicated the message from the
 /// master yet.
 fn wait_for_replication(broker: &Broker, log_offset: i64) {
-    // Former masters forward, and so do all slaves whose master is elected.
+    // This broker forwards sends if it is a former master, or a slave of an elected master.
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()
     {
@@ -149,9 +157,11 @@ fn wait_for_dispatch(broker: &Broker, log_offset: i64) {
     }
 }
 
-/// Whether a consume queue entry points to this record, which proves that the broker wrote it. A producer can embed a
-/// forged record in a message body. The forgery could name the producer's own topic, yet extend over the following
-/// records or carry the queue offset of someone else's transaction.
+/// Whether a consume queue entry points to this record, which proves that the broker wrote it.
+///
+/// Without this check, a producer could embed a forged record in a message body and request its offset. The forgery
+/// would pass authorisation by naming the producer's own topic. Yet its length could cover other accounts' records, or
+/// its queue offset could refer to someone else's transaction.
 fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refusal> {
     let at = message.physical_offset();
     let topic = message.topic();

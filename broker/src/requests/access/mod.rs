@@ -1,6 +1,7 @@
-//! Sets up the broker's access control: accounts and IP white lists with `aclEnable` (`PlainPermissionManager` of
-//! RocketMQ 4.9.8), and users and policies with `authenticationEnabled`. `gate` and `messages` check each request, and
-//! `requests` has the admin requests for accounts. The rules themselves are in `minimq_common::acl`.
+//! Sets up the broker's access control, which has two independent kinds: RocketMQ 4.x accounts and IP white lists
+//! (`aclEnable`; `PlainPermissionManager` of 4.9.8), and ACL 2.0 users and policies (`authenticationEnabled`). `gate`
+//! and `messages` check each request, and `requests` has the admin requests for accounts. The rules themselves are in
+//! `minimq_common::acl`.
 
 mod gate;
 mod messages;
@@ -20,14 +21,14 @@ use crate::services::Broker;
 pub use gate::allowed_send;
 pub(crate) use gate::allowed_send_from;
 pub(crate) use gate::{check, not_supported};
-pub(crate) use requests::{delete_account, info, update_account, update_white_list};
+pub(crate) use requests::{delete_account, get_acl_versions, update_account, update_white_list};
 
 /// Interval between checks for changed files. A withdrawn right has to take effect within 2 s.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
-/// Folder for further files, next to the main file.
-const FOLDER: &str = "acl";
+/// The folder with additional ACL files, next to `aclFile`.
+const EXTRA_ACL_FOLDER: &str = "acl";
 
-/// Reads the rules. `None` if access control is off.
+/// Creates the initial users on disk, and loads the rules. Returns `None` if access control is off.
 ///
 /// # Errors
 /// The first error in any file.
@@ -35,7 +36,7 @@ pub(crate) fn open(
     config: &BrokerConfig,
     clock: Clock,
 ) -> Result<Option<Arc<AccessControl>>, AclFileError> {
-    add_users(config, true)?;
+    prepare_initial_users(config, true)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     if !config.broker.acl_enable && users.is_none() {
         if let Some(warning) = open_access_warning(config) {
@@ -44,7 +45,7 @@ pub(crate) fn open(
         return Ok(None);
     }
     let control =
-        AccessControl::open_kinds(settings(config), config.broker.acl_enable, users, clock)?;
+        AccessControl::open_kinds(acl_settings(config), config.broker.acl_enable, users, clock)?;
     if control.is_empty() && config.users.authentication_enabled {
         tracing::warn!(
             "access control is on without users, so nobody passes: set initAuthenticationUser"
@@ -60,10 +61,10 @@ pub(crate) fn open(
 /// # Errors
 /// The first error in any file.
 pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
-    add_users(config, false)?;
+    prepare_initial_users(config, false)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     AccessControl::read_kinds(
-        settings(config),
+        acl_settings(config),
         config.broker.acl_enable,
         users,
         Clock::system(),
@@ -71,20 +72,22 @@ pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
     .map(drop)
 }
 
-/// Creates the users that the configuration asks for, or only validates them unless `writes`. Warns about users and
-/// policies that have no effect.
-fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
-    let keys = &config.users;
+/// Validates the initial users that the configuration asks for, and saves them if `persist` is set. Warns about users
+/// and policies that have no effect.
+fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), AclFileError> {
+    let user_config = &config.users;
     let file = config.users_file();
-    let configured = keys.configured_users().map_err(AclFileError::Wrong)?;
-    let adds = keys.migrates || !configured.is_empty();
-    if !keys.authentication_enabled && (adds || file.exists()) {
+    let configured = user_config
+        .configured_users()
+        .map_err(AclFileError::Wrong)?;
+    let has_users_to_add = user_config.migrates || !configured.is_empty();
+    if !user_config.authentication_enabled && (has_users_to_add || file.exists()) {
         tracing::warn!(
             "the users in {} do not count: set authenticationEnabled=true and authorizationEnabled=true",
             file.display()
         );
     }
-    if keys.authentication_enabled && !keys.authorization_enabled {
+    if user_config.authentication_enabled && !user_config.authorization_enabled {
         tracing::warn!(
             "authorizationEnabled=false: policies do not count, and every user may send, consume and administer"
         );
@@ -96,19 +99,22 @@ fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
             rocketmq_users.display()
         );
     }
-    // If the file of replicated users was lost, do not recreate it with the initial passwords.
-    if adds && !config.has_lost_users() {
-        let accounts = keys.migrates.then(|| settings(config));
-        create_initial_users(&file, &configured, accounts.as_ref(), writes)?;
+    // Create the users, unless the users file has been lost after it was replicated. Recreating it then would bring
+    // back the initial passwords.
+    if has_users_to_add && !config.has_lost_users() {
+        let accounts_to_migrate = user_config.migrates.then(|| acl_settings(config));
+        create_initial_users(&file, &configured, accounts_to_migrate.as_ref(), persist)?;
     }
     Ok(())
 }
 
-fn settings(config: &BrokerConfig) -> AclSettings {
+fn acl_settings(config: &BrokerConfig) -> AclSettings {
     let default_file = config.acl_file.clone();
     let filter_server = config.filter_server_access_key.clone();
     AclSettings {
-        folder: default_file.parent().map(|parent| parent.join(FOLDER)),
+        folder: default_file
+            .parent()
+            .map(|parent| parent.join(EXTRA_ACL_FOLDER)),
         default_file,
         admin_codes: BROKER_ADMIN_CODES.to_vec(),
         grants: filter_server

@@ -1,5 +1,6 @@
-//! Requests that change accounts and white lists (50, 51, 53) or return their version (52), as in
-//! `PlainPermissionManager` of RocketMQ 4.9.8. No answer contains a secret.
+//! Handles the admin requests for RocketMQ's ACL 1.0 files (`plain_acl.yml`): they change accounts, change the white
+//! list of IP addresses that need no account, or return the files' versions. Corresponds to `PlainPermissionManager` of
+//! RocketMQ 4.9.8. No answer contains a secret key.
 
 use std::sync::Arc;
 
@@ -18,13 +19,16 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-fn control(broker: &Broker, code: i32) -> Result<&Arc<AccessControl>, Refusal> {
-    let off = || Refusal::new(code, "access control is off (aclEnable=false)");
+fn require_access_control(
+    broker: &Broker,
+    failure_code: i32,
+) -> Result<&Arc<AccessControl>, Refusal> {
+    let off = || Refusal::new(failure_code, "access control is off (aclEnable=false)");
     broker.access.as_ref().ok_or_else(off)
 }
 
 /// Items of a comma list, without blanks around them.
-fn items(list: &str) -> Vec<String> {
+fn split_list(list: &str) -> Vec<String> {
     list.split(',')
         .map(str::trim)
         .filter(|item| !item.is_empty())
@@ -34,7 +38,7 @@ fn items(list: &str) -> Vec<String> {
 
 /// Creates or changes an account (code 50).
 pub(crate) fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let code = response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED;
+    let failure_code = response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED;
     let header: CreateAccessConfigRequest<'_> = request.header()?;
     let owned = |text: Option<&str>| text.map(str::to_owned);
     let update = AccountUpdate {
@@ -44,26 +48,26 @@ pub(crate) fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled
         admin: header.admin,
         default_topic_perm: owned(header.default_topic_perm),
         default_group_perm: owned(header.default_group_perm),
-        topic_perms: header.topic_perms.map(items),
-        group_perms: header.group_perms.map(items),
+        topic_perms: header.topic_perms.map(split_list),
+        group_perms: header.group_perms.map(split_list),
     };
-    control(broker, code)?
+    require_access_control(broker, failure_code)?
         .update_account(&update)
-        .map_err(|error| Refusal::new(code, error.to_string()))?;
+        .map_err(|error| Refusal::new(failure_code, error.to_string()))?;
     tracing::info!(account = header.access_key, "account set");
     Ok(success(request))
 }
 
 /// Deletes an account (code 51).
 pub(crate) fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let code = response::DELETE_ACL_CONFIG_FAILED;
+    let failure_code = response::DELETE_ACL_CONFIG_FAILED;
     let header: DeleteAccessConfigRequest<'_> = request.header()?;
     let key = header.access_key;
-    control(broker, code)?.delete_account(key).map_err(|error| {
+    require_access_control(broker, failure_code)?.delete_account(key).map_err(|error| {
         let remark = format!(
             "The accesskey[{key}] corresponding to accessConfig has been deleted failed. {error}"
         );
-        Refusal::new(code, remark)
+        Refusal::new(failure_code, remark)
     })?;
     tracing::info!(account = key, "account deleted");
     Ok(success(request))
@@ -71,42 +75,42 @@ pub(crate) fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled
 
 /// Replaces the global white list (code 53).
 pub(crate) fn update_white_list(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let code = response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED;
+    let failure_code = response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED;
     let header: UpdateGlobalWhiteAddrsConfigRequest<'_> = request.header()?;
     let list = header.global_white_addrs;
-    control(broker, code)?
-        .update_white_list(&items(list), header.acl_file_full_path)
+    require_access_control(broker, failure_code)?
+        .update_white_list(&split_list(list), header.acl_file_full_path)
         .map_err(|error| {
             let remark =
                 format!("The globalWhiteAddresses[{list}] has been updated failed. {error}");
-            Refusal::new(code, remark)
+            Refusal::new(failure_code, remark)
         })?;
     tracing::info!(list, "global white list set");
     Ok(success(request))
 }
 
-/// Returns the version and the digest of the rules (code 52).
-pub(crate) fn info(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let control = control(broker, response::SYSTEM_ERROR)?;
+/// Returns the version of each ACL file, and a digest of the access rules by which brokers can be compared (code 52).
+pub(crate) fn get_acl_versions(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let control = require_access_control(broker, response::SYSTEM_ERROR)?;
     let versions = control.versions();
     let digest = control.digest(request.ext.get(ACCESS_KEY).unwrap_or_default());
     let version = |version: minimq_common::acl::FileVersion| DataVersion {
         counter: version.version.counter,
         timestamp: version.version.timestamp,
     };
-    let first = versions.first().cloned().map(version).unwrap_or_default();
-    let all = AclFileVersions(
+    let first_file_version = versions.first().cloned().map(version).unwrap_or_default();
+    let all_versions = AclFileVersions(
         versions
             .into_iter()
             .map(|file| (file.path.display().to_string(), version(file)))
             .collect(),
     );
     let text = |json: Vec<u8>| String::from_utf8_lossy(&json).into_owned();
-    let first = text(first.to_wire());
-    let all = text(all.to_wire());
+    let first_file_version = text(first_file_version.to_wire());
+    let all_versions = text(all_versions.to_wire());
     let header = GetBrokerAclConfigResponse {
-        version: &first,
-        all_acl_file_version: Some(&all),
+        version: &first_file_version,
+        all_acl_file_version: Some(&all_versions),
         broker_name: &broker.identity.name,
         broker_addr: &broker.identity.address,
         cluster_name: &broker.identity.cluster,

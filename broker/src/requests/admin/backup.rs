@@ -1,5 +1,8 @@
-//! Handlers with which `mqadmin backup` copies the commit log and the users (codes 31041 to 31043). The log contains
-//! the messages and also the journal: snapshots and changes of topics, groups and offsets.
+//! The broker's handlers with which `mqadmin backup` copies the commit log and the users (request codes 31041 to
+//! 31043).
+//!
+//! Besides messages, the commit log contains the metadata journal: snapshots of all topics, groups and offsets, and the
+//! changes to them. A backup must include a snapshot, so that the metadata can be restored.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,19 +19,21 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// How long a backup waits until the end of the log is confirmed.
+/// How long a backup waits for the end of the log to be confirmed, that is, replicated so that no failover can truncate
+/// it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts a backup (code 31041). Returns the log range to copy and a compressed list of the queues.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
-    if let Some(behind) = broker.replication.lag_problem() {
+    if let Some(lag_problem) = broker.replication.lag_problem() {
         return Err(Refusal::error(format!(
-            "{behind}. Try again later, or back up the master"
+            "{lag_problem}. Try again later, or back up the master"
         )));
     }
     broker.log.refuse_while_corrupt()?;
-    // A master writes its first snapshot only with its first change.
+    // A master writes its first metadata snapshot when its metadata first changes. If that has not happened yet, write
+    // the snapshot now.
     if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.log.writer()?.ensure_initial_snapshot()?;
     }
@@ -43,9 +48,11 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
             "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing yet: back up a master of mini-MQ",
         ));
     }
-    // Prefer a confirmed end: a failover may truncate unconfirmed records, and the next incremental backup could then
-    // not continue. But use the end even after a timeout. A slave that has lost its master never receives the last
-    // confirmation, although producers may have been acknowledged.
+    // Wait for `end` to be confirmed: if a failover truncated records that this backup has, the next incremental backup
+    // could not continue from it.
+    //
+    // A timeout is ignored. A slave that has lost its master never learns that its last records were confirmed, yet
+    // their producers may have been acknowledged, so those records belong in the backup.
     broker.store.dispatcher().wait_for(end, CONFIRM_TIMEOUT);
     let queue_list =
         CompressionType::Zlib.compress(backup::catalogue(&broker.store, first).as_bytes(), 3);
@@ -61,8 +68,10 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         .with_body(queue_list.map_err(|error| Refusal::error(error.to_string()))?))
 }
 
-/// Returns a range of the commit log (code 31042). With `BACKED_UP_FIELD`, only records that a backup has succeeded.
-/// With `CORRUPT_FIELD`, also scans the range for corruption.
+/// Returns a range of the commit log (code 31042). Two optional request fields change that:
+///
+/// - `BACKED_UP_FIELD`: the backup has succeeded. The broker stores the time for its metrics, and reads nothing.
+/// - `CORRUPT_FIELD`: the backup has found a corrupt record. The broker also scans the range for corruption.
 pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     let ReadLogRequest { offset, length } = request.header()?;
     if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
@@ -94,16 +103,16 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 /// Returns all users as JSON (code 31043).
 pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let control = broker
+    let access_control = broker
         .access
         .as_deref()
         .ok_or_else(UserError::switched_off)?;
     // Non-admins can reach this handler through an IP white list, or if authorization is disabled.
-    if !control.is_signed_by_admin(request) {
+    if !access_control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may back up users".to_owned()).into());
     }
     if let Some(reason) = broker.replication.missing_users_problem() {
         return Err(Refusal::error(reason));
     }
-    Ok(success(request).with_body(control.users()?.to_json()))
+    Ok(success(request).with_body(access_control.users()?.to_json()))
 }

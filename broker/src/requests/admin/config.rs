@@ -1,8 +1,11 @@
 //! Admin requests that read the broker's configuration and change it at run time (`AdminBrokerProcessor` of RocketMQ
 //! 4.9.8).
 //!
-//! Different from 4.9.8: only keys that take effect at once may be changed, unknown keys and wrong values are
-//! refused by name, and the file keeps its comments and its order.
+//! Unlike in RocketMQ, only keys that take effect at once may be changed, an unknown key or invalid value is refused
+//! with an error that names it, and the configuration file keeps its comments and order.
+//!
+//! A key can also be set for all brokers in the *catalog*, the cluster-wide settings at the name servers. Those values
+//! form an *overlay* over the broker's local ones.
 
 use std::sync::Arc;
 
@@ -45,7 +48,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_header(&header).with_body(settings))
 }
 
-/// Keys that follow from others or from the machine, with the values in use, as a broker of 4.9.8 lists them.
+/// The effective values of keys that the broker derives from other keys or from the machine. RocketMQ lists them too.
 fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     let keys = &broker.config.get().broker;
     let host = |address: &str| {
@@ -60,7 +63,8 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     if keys.broker_ip2.is_none() {
         found.push(("brokerIP2", host(&broker.identity.ha_address)));
     }
-    // The export already has `haListenPort`, with an ignored value. This later line overrides it.
+    // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port; the
+    // last line of a key wins.
     let port = broker.identity.ha_address.rsplit(':').next();
     found.push(("haListenPort", port.unwrap_or_default().to_owned()));
     if keys.rocketmq_home.is_none() {
@@ -100,7 +104,7 @@ pub(crate) fn update(
     }
 }
 
-/// Sets one key for all brokers in the catalog (the cluster-wide metadata). An empty value removes it.
+/// Sets one key for all brokers in the catalog. An empty value removes it.
 fn update_cluster(
     broker: &Arc<Broker>,
     sender: AuthorizedRequest,
@@ -132,19 +136,20 @@ fn update_locally(
     check_changes(broker, requested).map_err(Refusal::error)?;
     // The topics whose retention these changes would shorten.
     let reductions = broker.metadata.reductions_by_settings(requested);
-    // `brokerPermission` reaches the name servers with the topics. They accept those only from a master and with a new
-    // version, so this change must also raise the version.
+    // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
+    // their version changes. So setting this key must also raise the topics' version.
     let sets_permission = !broker.config.get().is_slave()
         && requested
             .entries()
             .any(|entry| entry.key.trim() == "brokerPermission");
     if sets_permission {
-        // Write a no-op record first, to fail early if the journal could not take the new version below.
+        // Write the current version again as a no-op. If metadata cannot be written, the request then fails before
+        // anything has changed.
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
     let apply_changes = || broker.catalog.keys.alter_locally(requested);
-    let (update, archive_change) = broker
+    let (update, retention_write) = broker
         .metadata
         .update_with_reductions(&reductions, apply_changes)?;
     for (key, origin) in &update.overridden_at_start {
@@ -181,7 +186,9 @@ fn update_locally(
             ..refusal
         })?;
     }
-    Ok(PendingResponse::after(archive_change, success(request))
+    // Answer once any shortened retention is durable. For a new `remotingAccessAddr`, also wait briefly for its
+    // registration at the name servers.
+    Ok(PendingResponse::after(retention_write, success(request))
         .and_registered(update.changed("remotingAccessAddr")))
 }
 
@@ -189,8 +196,8 @@ fn update_locally(
 fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
-    // The local keys must also be valid without the cluster-wide keys, because startup checks them before it knows
-    // those.
+    // `local` is the configuration without the cluster-wide keys. It must be valid too, because the next start
+    // validates it before it has fetched those.
     let mut local = broker.config.with_overlay(&[]);
     for entry in requested.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);

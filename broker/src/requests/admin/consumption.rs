@@ -44,25 +44,27 @@ fn add_progress(
     queues: i32,
     table: &mut BTreeMap<MessageQueue, OffsetWrapper>,
 ) {
-    // A group that has dropped (stopped subscribing to) the topic loses nothing there.
+    // Messages that are deleted before a group has consumed them count as lost, unless the group no longer subscribes
+    // to the topic.
     let counts_losses = !was_dropped(broker, group, topic);
     for queue_id in 0..queues {
-        // Messages deleted before they were consumed drop out of the lag, so count them as lost now.
+        // The backlog below excludes deleted messages, so update the count of lost messages first.
         if counts_losses {
             broker
                 .positions
                 .count_deleted(GroupQueue::new(group, topic, queue_id));
         }
         let backlog = broker.positions.backlog(group, topic, queue_id);
-        // Derive the offset from the backlog, because tools compute the lag as the end minus this offset.
+        // Tools compute the lag as the queue's end minus the consumer offset. Report the offset that makes this equal
+        // the backlog.
         let consumed = backlog.end - backlog.messages;
-        let last = (consumed > 0)
+        let last_store_time = (consumed > 0)
             .then(|| store_time(broker, topic, queue_id, consumed - 1))
             .flatten();
         let progress = OffsetWrapper {
             broker_offset: backlog.end,
             consumer_offset: consumed,
-            last_timestamp: last.unwrap_or(0),
+            last_timestamp: last_store_time.unwrap_or(0),
         };
         table.insert(
             MessageQueue::new(topic, &broker.identity.name, queue_id),
@@ -89,9 +91,11 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        let is_left_out =
+        // On request, omit the topics that the group is recorded as having stopped subscribing to. Always omit those to
+        // which its online members do not subscribe.
+        let is_dropped_and_excluded =
             request.ext.contains(WITHOUT_DROPPED_FIELD) && was_dropped(broker, group, &topic);
-        if is_left_out
+        if is_dropped_and_excluded
             || has_unsubscribed(broker, group, &topic)
             || !rights.sees_group_in_topic(group, &topic)
         {
@@ -192,13 +196,13 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;
         }
-        let last = (max_offset > 0)
+        let last_store_time = (max_offset > 0)
             .then(|| store_time(broker, topic, queue_id, max_offset - 1))
             .flatten();
         body.offset_table.insert(
             MessageQueue::new(topic, &broker.identity.name, queue_id),
             TopicOffset {
-                last_update_timestamp: last.unwrap_or(0),
+                last_update_timestamp: last_store_time.unwrap_or(0),
                 max_offset,
                 min_offset,
             },
@@ -216,7 +220,7 @@ pub(crate) fn correction_offsets(
 ) -> Handled {
     let header: QueryCorrectionOffsetRequest<'_> = request.header()?;
     let topic = header.topic;
-    let left_out: Vec<&str> = header
+    let excluded_groups: Vec<&str> = header
         .filter_groups
         .unwrap_or_default()
         .split(',')
@@ -224,7 +228,7 @@ pub(crate) fn correction_offsets(
         .collect();
     let mut lowest: BTreeMap<i32, i64> = BTreeMap::new();
     for group in broker.offsets.groups_of(topic) {
-        if left_out.contains(&group.as_str()) || !rights.sees_group(&group) {
+        if excluded_groups.contains(&group.as_str()) || !rights.sees_group(&group) {
             continue;
         }
         for (queue_id, offset) in broker.offsets.queues(&group, topic) {

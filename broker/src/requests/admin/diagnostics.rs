@@ -65,9 +65,9 @@ pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Right
         .snapshot()
         .into_iter()
         .filter(|(topic, ..)| rights.sees_topic(topic))
-        .map(|(topic, queue_id, count, longest)| HeldPullBody {
+        .map(|(topic, queue_id, count, longest_wait)| HeldPullBody {
             count: count as i64,
-            longest_ms: longest.as_millis() as i64,
+            longest_ms: longest_wait.as_millis() as i64,
             queue: MessageQueue::new(topic, &broker.identity.name, queue_id),
         });
     let body = HeldPullList {

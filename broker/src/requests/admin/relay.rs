@@ -1,5 +1,5 @@
-//! Requests that are passed on to a consumer: codes 307 and 309 (`AdminBrokerProcessor` of RocketMQ 4.9.8). Its answer
-//! is returned unchanged.
+//! Admin requests that the broker forwards to one connected consumer: codes 307 and 309 (`AdminBrokerProcessor` of
+//! RocketMQ 4.9.8). The consumer's answer is returned unchanged.
 
 use bytes::Bytes;
 use minimq_common::acl::internal::AccessLevel;
@@ -75,8 +75,8 @@ fn relay(
     let broker = cx.broker.clone();
     let mut forwarded = Command::request(command.code);
     for (name, value) in command.ext.iter() {
-        // Strip the credentials: a signature does not cover the request code, so the consumer could replay it in other
-        // requests.
+        // Forward all fields except the caller's credentials. A signature does not cover the request code, so the
+        // consumer could reuse it for other requests in the caller's name.
         if ![ACCESS_KEY, SIGNATURE, SECURITY_TOKEN].contains(&name) {
             forwarded.ext.set(name, value);
         }
@@ -92,8 +92,13 @@ fn relay(
     spawn(async move {
         if let Some(at) = message_offset {
             forwarded.ext.set("brokerName", &broker.identity.name);
-            let reading = broker.clone();
-            let read = move || reading.archive_reads.message_at(&reading.store, at, None);
+            let broker_for_read = broker.clone();
+            // Reads from the local commit log, or from the archive if the log no longer has the offset.
+            let read = move || {
+                broker_for_read
+                    .archive_reads
+                    .message_at(&broker_for_read.store, at, None)
+            };
             match tokio::task::spawn_blocking(read).await {
                 Ok(Ok(Some(message))) => forwarded.body = message.into_raw(),
                 Ok(Err(error)) => {

@@ -26,31 +26,31 @@ const NO_POOL: i32 = i32::MAX;
 
 /// Answers request code 28.
 pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let mut table = Table::default();
+    let mut table = StatsTable::default();
     table.broker(broker);
-    table.puts_and_gets(broker);
+    table.add_throughput(broker);
     // Tools learn of a hung disk from this answer, so it must not wait for that disk.
     if !broker.replication.disk_hangs() {
-        table.store(broker);
-        table.disks(broker);
-        table.growth(broker);
+        table.add_store_stats(broker);
+        table.add_disk_usage(broker);
+        table.add_log_growth(broker);
     }
-    table.thread_pool_queues(broker);
-    table.stages(broker);
+    table.add_thread_pool_queues(broker);
+    table.add_stage_counters(broker);
     Ok(success(request).with_body(KvTable { table: table.0 }.to_wire()))
 }
 
 /// How long a group's lost messages are reported after its last loss.
-const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
+const LOSS_REPORT_PERIOD_MS: i64 = 24 * 3_600_000;
 
 /// Lower bound of the log's age when its average growth is computed, so that the first messages do not give a huge
 /// rate.
 const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
-struct Table(BTreeMap<String, String>);
+struct StatsTable(BTreeMap<String, String>);
 
-impl Table {
+impl StatsTable {
     fn put(&mut self, key: impl Into<String>, value: impl ToString) {
         self.0.insert(key.into(), value.to_string());
     }
@@ -93,13 +93,13 @@ impl Table {
                 self.put(format!("{SHORT_WINDOW}{}", window.topic), window.covered_s);
             }
         }
-        // Open transactions for which no producer can be asked.
+        // Open transactions whose state cannot be checked, because no producer of their group is available.
         for (group, count) in broker.transactions.unasked.lock().counts() {
             self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
         }
         // Messages that were deleted or corrupted before a group consumed them.
         for loss in broker.positions.losses.list() {
-            if broker.clock.now_ms() - loss.last_ms < LOSS_SHOWN_MS {
+            if broker.clock.now_ms() - loss.last_ms < LOSS_REPORT_PERIOD_MS {
                 self.put(loss.key(), loss.messages);
             }
         }
@@ -111,12 +111,12 @@ impl Table {
         }
     }
 
-    fn puts_and_gets(&mut self, broker: &Broker) {
+    fn add_throughput(&mut self, broker: &Broker) {
         let counters = broker.store.log_store().counters();
-        let put = counters.appended_messages.load(Ordering::Relaxed);
+        let put_count = counters.appended_messages.load(Ordering::Relaxed);
         let bytes = counters.appended_bytes.load(Ordering::Relaxed);
         let stats = &broker.stats.store;
-        self.put("putMessageTimesTotal", put.max(1));
+        self.put("putMessageTimesTotal", put_count.max(1));
         self.put(
             "putMessageFailedTimes",
             counters.refused_messages.load(Ordering::Relaxed),
@@ -124,7 +124,7 @@ impl Table {
         self.put("putMessageSizeTotal", bytes);
         self.put(
             "putMessageAverageSize",
-            format!("{:?}", bytes as f64 / put.max(1) as f64),
+            format!("{:?}", bytes as f64 / put_count.max(1) as f64),
         );
         self.put("putMessageEntireTimeMax", stats.put_longest_ms());
         self.put("getMessageEntireTimeMax", stats.get_longest_ms());
@@ -133,8 +133,8 @@ impl Table {
             "putMessageDistributeTime",
             distribution.as_deref().unwrap_or("null"),
         );
-        for (key, share) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
-            self.put(key, format!("{:.2}", stats.put_latency_ms(share)));
+        for (key, quantile) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
+            self.put(key, format!("{:.2}", stats.put_latency_ms(quantile)));
         }
         for (key, rate) in [
             ("putTps", Rate::Put),
@@ -148,7 +148,7 @@ impl Table {
             self.put(key, stats.rates(rate));
         }
         for (what, totals) in [
-            ("msgPutTotal", stats.put_totals(put)),
+            ("msgPutTotal", stats.put_totals(put_count)),
             ("msgGetTotal", stats.given_totals()),
         ] {
             self.put(format!("{what}YesterdayMorning"), totals.yesterday);
@@ -157,7 +157,7 @@ impl Table {
         }
     }
 
-    fn store(&mut self, broker: &Broker) {
+    fn add_store_stats(&mut self, broker: &Broker) {
         let store = &broker.store;
         let log = store.log();
         self.put("dispatchMaxBuffer", 0);
@@ -193,7 +193,7 @@ impl Table {
         }
     }
 
-    fn disks(&mut self, broker: &Broker) {
+    fn add_disk_usage(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let root = config.store.store_path_root_dir.clone();
         // The used fraction of a disk, or -1 if it is unknown.
@@ -213,28 +213,34 @@ impl Table {
         }
         self.put("commitLogDiskRatio", format!("{min_ratio:?}"));
         self.put("consumeQueueDiskRatio", format!("{:?}", ratio(&root)));
-        // The ratios alone do not tell this, because the limit is a setting.
+        // Tools cannot derive `diskFull` from the ratios, because the threshold is configurable.
         self.put("diskFull", broker.store.log_store().gate().is_disk_full());
-        let log = config
+        let first_log_folder = config
             .store
             .store_path_commit_log
             .split(',')
             .next()
             .unwrap_or_default();
-        if let Ok(space) = broker.store.log_store().disk().space(Path::new(log.trim())) {
-            self.put("commitLogDirCapacity", capacity(space));
+        if let Ok(space) = broker
+            .store
+            .log_store()
+            .disk()
+            .space(Path::new(first_log_folder.trim()))
+        {
+            self.put("commitLogDirCapacity", format_capacity(space));
         }
     }
 
     /// Adds what tools need to tell how long the free space lasts.
-    fn growth(&mut self, broker: &Broker) {
+    fn add_log_growth(&mut self, broker: &Broker) {
         let (store, config) = (&broker.store, broker.config.get());
         if let Some(room) = room_below_watermark(store) {
             self.put(DISK_ROOM, room);
         }
         self.put(DELETES_EARLY, config.store.clean_file_forcibly_enable);
         self.put(LOG_HOURS, config.store.file_reserved_time);
-        // The average of the whole log is known after a restart and in a quiet hour. The last minute shows a surge.
+        // Report the higher of two growth rates. The average over the whole log stays meaningful after a restart or in
+        // a quiet hour, and the last minute's rate reveals a surge.
         let bytes = store.log().max_offset().get() - store.log().min_offset().get();
         let earliest = store.reader().earliest_time_of_all().ok().flatten();
         let average = earliest.map_or(0.0, |earliest| {
@@ -248,7 +254,7 @@ impl Table {
     }
 
     /// Adds counts and times of each stage of a send and of the store, which RocketMQ does not have.
-    fn stages(&mut self, broker: &Broker) {
+    fn add_stage_counters(&mut self, broker: &Broker) {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);
         }
@@ -258,13 +264,13 @@ impl Table {
     }
 
     /// RocketMQ reports the queues of its thread pools. mini-MQ has none, so they are always empty.
-    fn thread_pool_queues(&mut self, broker: &Broker) {
+    fn add_thread_pool_queues(&mut self, broker: &Broker) {
         let config = broker.config.get();
-        let keys = &config.broker;
+        let broker_config = &config.broker;
         for (pool, capacity) in [
-            ("send", keys.send_thread_pool_queue_capacity),
-            ("pull", keys.pull_thread_pool_queue_capacity),
-            ("query", keys.query_thread_pool_queue_capacity),
+            ("send", broker_config.send_thread_pool_queue_capacity),
+            ("pull", broker_config.pull_thread_pool_queue_capacity),
+            ("query", broker_config.query_thread_pool_queue_capacity),
         ] {
             self.put(format!("{pool}ThreadPoolQueueSize"), 0);
             self.put(format!("{pool}ThreadPoolQueueCapacity"), capacity);
@@ -273,13 +279,13 @@ impl Table {
         self.put("EndTransactionQueueSize", 0);
         self.put(
             "EndTransactionThreadPoolQueueCapacity",
-            keys.end_transaction_pool_queue_capacity,
+            broker_config.end_transaction_pool_queue_capacity,
         );
     }
 }
 
 /// Total and free space of a disk. Space that only root may use does not count as free.
-fn capacity(space: Space) -> String {
+fn format_capacity(space: Space) -> String {
     let total = format_bytes(space.total);
     let free = format_bytes(space.usable);
     format!("Total : {total}, Free : {free}.")
@@ -311,7 +317,10 @@ mod tests {
             free: 15 << 30,
             usable: 10 << 30,
         };
-        assert_eq!(capacity(space), "Total : 100.0 GiB, Free : 10.0 GiB.");
+        assert_eq!(
+            format_capacity(space),
+            "Total : 100.0 GiB, Free : 10.0 GiB."
+        );
     }
 
     #[test]

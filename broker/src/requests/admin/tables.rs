@@ -9,7 +9,7 @@ use minimq_protocol::{Command, name};
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
-use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
+use super::super::outgoing::{FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_OFFSETS, TOPIC_LIST};
 
 /// Returns the settings of all topics that the caller may list (code 21).
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
@@ -23,9 +23,9 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
 }
 
 /// Returns the consumer offsets that the caller may see (code 43). Other masters send `TOPIC_LIST` to learn which
-/// groups read those topics, and `GREETING` on their first contact.
+/// groups read those topics, and `FIRST_CONTACT_FIELD` on their first contact.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
-    if request.ext.contains(GREETING) {
+    if request.ext.contains(FIRST_CONTACT_FIELD) {
         broker.positions.new_sets.peer_changed.notify_one();
     }
     let mut answer = success(request);

@@ -19,14 +19,14 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::consumption::{queues_in_use, store_time};
 
-/// Size estimates come from memory. Those of the largest queues are refined by sampling their files, for at most this
-/// many queues and `SAMPLE_TIMEOUT`.
-const MAX_SAMPLED: usize = 512;
+/// Queue sizes are first estimated without disk access. The estimates of the largest queues are then refined by
+/// sampling their files: at most this many queues, for at most `SAMPLE_TIMEOUT`.
+const MAX_SAMPLED_QUEUES: usize = 512;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// After this time, the remaining topics are reported without the time of their newest message.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-struct Estimate {
+struct QueueEstimate {
     queue: Arc<ConsumeQueue>,
     usage: QueueUsage,
 }
@@ -39,11 +39,11 @@ pub(crate) fn topic_usage(broker: &Arc<Broker>, request: &Command, rights: &Righ
         None => all_topics(broker),
     };
     topics.retain(|topic| rights.sees_topic(topic));
-    let mut estimates = Vec::from_iter(topics.iter().map(|topic| estimates_of(broker, topic)));
+    let mut estimates = Vec::from_iter(topics.iter().map(|topic| estimate_queues(broker, topic)));
     refine_largest(estimates.iter_mut().flatten().collect());
     let mut report = UsageReport::default();
     for (topic, queues) in topics.into_iter().zip(estimates) {
-        let mut usage = counts_of(broker, &topic);
+        let mut usage = count_messages_and_queues(broker, &topic);
         usage.bytes = queues.iter().map(|queue| queue.usage.bytes).sum();
         usage.purged_bytes = queues.iter().map(|queue| queue.usage.purged_bytes).sum();
         if usage.messages > 0 && Instant::now() < deadline {
@@ -54,28 +54,28 @@ pub(crate) fn topic_usage(broker: &Arc<Broker>, request: &Command, rights: &Righ
     Ok(success(request).with_body(report.to_wire()))
 }
 
-/// Includes the internal topics that only the store knows.
+/// All configured topics, plus the internal topics that only the store knows.
 fn all_topics(broker: &Broker) -> BTreeSet<String> {
     let stored = broker.store.queues().topics().into_iter().map(String::from);
     stored.chain(broker.topics.names_where(|_| true)).collect()
 }
 
-fn estimates_of(broker: &Broker, topic: &str) -> Vec<Estimate> {
+fn estimate_queues(broker: &Broker, topic: &str) -> Vec<QueueEstimate> {
     let queues = broker.store.queues().of_topic(topic).into_iter();
     queues
-        .map(|queue| Estimate {
+        .map(|queue| QueueEstimate {
             usage: QueueUsage::from_memory(&queue),
             queue,
         })
         .collect()
 }
 
-fn refine_largest(mut estimates: Vec<&mut Estimate>) {
+fn refine_largest(mut estimates: Vec<&mut QueueEstimate>) {
     let deadline = Instant::now() + SAMPLE_TIMEOUT;
     estimates.retain(|estimate| !estimate.usage.is_exact);
     estimates.sort_by_key(|estimate| Reverse(estimate.usage.bytes + estimate.usage.purged_bytes));
-    let largest = estimates.into_iter().take(MAX_SAMPLED);
-    for Estimate { queue, usage } in largest.take_while(|_| Instant::now() < deadline) {
+    let largest = estimates.into_iter().take(MAX_SAMPLED_QUEUES);
+    for QueueEstimate { queue, usage } in largest.take_while(|_| Instant::now() < deadline) {
         if let Err(error) = usage.refine(queue) {
             tracing::debug!(topic = queue.topic(), %error, "cannot sample the sizes of a queue");
         }
@@ -84,7 +84,7 @@ fn refine_largest(mut estimates: Vec<&mut Estimate>) {
 
 /// Counts a topic's messages and queues, over the same queues as the topic stats request (code 202). An internal topic
 /// may have no settings.
-fn counts_of(broker: &Broker, topic: &str) -> TopicUsage {
+fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);
     if let Some(settings) = broker.topics.get(topic) {
@@ -106,13 +106,13 @@ fn counts_of(broker: &Broker, topic: &str) -> TopicUsage {
 
 /// The store time of a topic's newest message. Reads a single record if that is still in the commit log, and otherwise
 /// looks up the last message of each queue.
-fn newest_time(broker: &Broker, queues: &[Estimate]) -> Option<i64> {
+fn newest_time(broker: &Broker, queues: &[QueueEstimate]) -> Option<i64> {
     let newest_log_offset = queues.iter().map(|queue| queue.usage.newest_at).max()?;
     let is_in_log = queues.iter().any(|queue| queue.usage.bytes > 0);
     if is_in_log && let Some(time) = store_time_at(&broker.store, newest_log_offset) {
         return Some(time);
     }
-    let last_of = |Estimate { queue, .. }: &Estimate| {
+    let last_store_time = |QueueEstimate { queue, .. }: &QueueEstimate| {
         store_time(
             broker,
             queue.topic(),
@@ -120,5 +120,5 @@ fn newest_time(broker: &Broker, queues: &[Estimate]) -> Option<i64> {
             queue.max_offset() - 1,
         )
     };
-    queues.iter().filter_map(last_of).max()
+    queues.iter().filter_map(last_store_time).max()
 }

@@ -1,6 +1,8 @@
-//! Carries a client's identity in a request that a slave forwards to its master. The slave signs the request itself,
-//! and moves the client's address and credentials to separate header fields. The master restores them and authorises
-//! the client.
+//! Carries a client's identity in a request that a slave forwards to its master. A slave with an account signs the
+//! request itself, and moves the client's address and credentials to separate header fields. The master restores them
+//! and authorises the client.
+//!
+//! A gateway is a proxy that relays a client's requests. IP white lists do not apply to a client behind one.
 
 use std::net::IpAddr;
 
@@ -36,7 +38,8 @@ pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
-    // The client's signature stays, and added fields would invalidate it at this master.
+    // Without an account, this slave must keep the client's signature. This master would include added fields in its
+    // signature check and reject the request, so add none.
     if !signing.has_account && !signing.master_knows_fields {
         return forwarded;
     }
@@ -79,13 +82,14 @@ pub(crate) fn unwrap_forwarded(
             request.ext.push(field, value);
         }
     }
-    // Trust the fields if an admin has signed them. This check logs no denial, because the check below may still accept
-    // the request.
+    // An admin has signed the forwarded request, so its client fields are trusted. `allows` logs no denial, because the
+    // code below may still accept the request.
     if control.allows(&control.sender_via(forwarded, peer), Right::ADMIN) {
         return Some((source, request));
     }
-    // A slave without an account leaves the client's signature in place. The client address that it reports is not
-    // trusted. Its claim that the client used a gateway is accepted, because that only disables the IP white lists.
+    // Otherwise assume a slave without an account, which leaves the client's signature in place. Anyone could have
+    // written the client address, so use the peer's address instead. A claim that the client used a gateway is safe to
+    // accept, because it only disables the IP white lists.
     let gateway_client = peer
         .gateway_client
         .or(source.gateway_client.map(|_| peer.peer));

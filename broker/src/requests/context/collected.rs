@@ -18,13 +18,13 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last quota refusal of each throttled producer, until it resumes. The key is a hash of producer group and
-    /// queue.
+    /// The last quota refusal of each throttled producer, by a hash of producer group and queue. Until the producer
+    /// resends the refused message, the sends pipelined behind it are refused too, to keep their order.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     /// Keeps the order of sends that have to wait for deduplication.
     pub(crate) pending_queues: PendingQueues,
     pub(crate) buffers: StoreBuffers,
-    pub(crate) pending: PendingDispatch,
+    pub(crate) pending_dispatch: PendingDispatch,
 }
 
 /// Reusable buffers for appending. The vectors are empty between reads.
@@ -44,13 +44,16 @@ impl CollectedSends {
             interrupted: HashMap::new(),
             pending_queues: PendingQueues::default(),
             buffers: StoreBuffers::default(),
-            pending: PendingDispatch { store, any: false },
+            pending_dispatch: PendingDispatch {
+                store,
+                has_messages: false,
+            },
         }
     }
 
     /// Dispatches the appended messages to the consume queues, if that is still pending.
     pub(crate) fn dispatch_pending(&mut self) {
-        self.pending.dispatch();
+        self.pending_dispatch.dispatch();
     }
 
     /// Queues a send until the end of the socket read.
@@ -59,8 +62,8 @@ impl CollectedSends {
     }
 
     /// Like `push`, for a send that the fast path has read straight from its frame.
-    pub(crate) fn push_usual(&mut self, send: UsualSend) {
-        self.requests.push(SendRequest::Usual(send));
+    pub(crate) fn push_fast_path(&mut self, send: UsualSend) {
+        self.requests.push(SendRequest::FastPath(send));
     }
 
     /// Whether the read held no send.
@@ -69,25 +72,26 @@ impl CollectedSends {
     }
 }
 
-/// A received send: `Usual` from the fast path for the common format, or `Parsed` from the general decoder.
+/// A received send request. The most common header format is read straight from the frame by a fast path (`UsualSend`).
+/// All others are `Parsed` by the general decoder.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a send must not allocate")]
 pub(crate) enum SendRequest {
-    Usual(UsualSend),
+    FastPath(UsualSend),
     Parsed(Command),
 }
 
 impl SendRequest {
     pub(crate) fn id(&self) -> RequestId {
         match self {
-            Self::Usual(send) => send.id,
+            Self::FastPath(send) => send.id,
             Self::Parsed(command) => command.id(),
         }
     }
 
     pub(crate) fn code(&self) -> i32 {
         match self {
-            Self::Usual(send) => send.code,
+            Self::FastPath(send) => send.code,
             Self::Parsed(command) => command.code,
         }
     }
@@ -95,7 +99,7 @@ impl SendRequest {
     /// The `flag` field of the request's frame.
     pub(crate) fn flag(&self) -> i32 {
         match self {
-            Self::Usual(send) => send.flag,
+            Self::FastPath(send) => send.flag,
             Self::Parsed(command) => command.flag,
         }
     }
@@ -103,7 +107,7 @@ impl SendRequest {
     /// The request, to be passed on to another broker.
     pub(crate) fn to_command(&self) -> Option<Command> {
         match self {
-            Self::Usual(send) => send.to_command(),
+            Self::FastPath(send) => send.to_command(),
             Self::Parsed(command) => Some(command.clone()),
         }
     }
@@ -111,7 +115,7 @@ impl SendRequest {
     /// The request's decoded header, and its body.
     pub(crate) fn message(&self) -> Result<SendMessage<'_>, HeaderError> {
         Ok(match self {
-            Self::Usual(send) => SendMessage {
+            Self::FastPath(send) => SendMessage {
                 header: send.header(),
                 body: &send.body,
                 version: send.version,
@@ -127,22 +131,21 @@ impl SendRequest {
     }
 }
 
-/// A send, and what is stored for it.
+/// A send request with its plan: the validated description of what to append for it.
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
-/// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until their
-/// answers are written, and a small number is then dispatched on the connection's own thread. If the connection closes
-/// first, dropping this wakes the dispatch thread.
+/// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until the
+/// producer's answers are written. If there are only a few messages, the connection's own thread then dispatches them.
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,
     /// Whether any message awaits dispatch.
-    pub(crate) any: bool,
+    pub(crate) has_messages: bool,
 }
 
 impl PendingDispatch {
     fn dispatch(&mut self) {
-        if std::mem::take(&mut self.any) {
+        if std::mem::take(&mut self.has_messages) {
             self.store.dispatch_appended();
         }
     }
@@ -150,7 +153,9 @@ impl PendingDispatch {
 
 impl Drop for PendingDispatch {
     fn drop(&mut self) {
-        if self.any {
+        if self.has_messages {
+            // The connection has closed before the dispatch. Wake the threads that follow the log, which include the
+            // dispatch thread.
             self.store.log_store().tell_followers();
         }
     }

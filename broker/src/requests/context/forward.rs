@@ -1,6 +1,8 @@
-//! Forwards requests from a former master to the new master. RocketMQ's clients refresh their routes only every 30 s,
-//! and would fail until then. During the handover, requests wait for up to `Timings::hold`. Where the name servers
-//! elect the master, every slave forwards, even after a restart.
+//! Forwards client requests from a former master to the new master. RocketMQ's clients refresh their routes only every
+//! 30 s, and would fail until then.
+//!
+//! During the *handover*, in which the master passes its role to a slave, requests are held for up to `Timings::hold`.
+//! If the name servers elect the masters, every slave forwards, even one that has restarted since it was master.
 
 use std::time::Duration;
 
@@ -27,14 +29,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct ForwardQueue {
     /// When the connection was opened.
-    opened: Duration,
+    connected_at: Duration,
     requests: Vec<Command>,
 }
 
 impl ForwardQueue {
     pub(crate) fn new() -> Self {
         Self {
-            opened: boot_time(),
+            connected_at: boot_time(),
             requests: Vec::new(),
         }
     }
@@ -43,8 +45,8 @@ impl ForwardQueue {
     /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
     pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
         // `open_since` is the start of the handover, for as long as this former master forwards.
-        let applies = |since| self.opened <= since || broker.role.uses_elections();
-        (broker.forwarding.open_since().is_some_and(applies) || is_elected_slave(broker))
+        let applies = |since| self.connected_at <= since || broker.role.uses_elections();
+        (broker.forwarding.open_since().is_some_and(applies) || is_slave_of_elected_master(broker))
             && !broker.stopping.is_cancelled()
     }
 
@@ -58,8 +60,8 @@ impl ForwardQueue {
 
     /// Forwards the requests in order, and relays the answers. The connection is not read meanwhile.
     ///
-    /// Returns the offset queries that the master has not answered. They must not be refused: RocketMQ's consumer
-    /// treats any error as "no offset", and skips to the end of the queue.
+    /// Requests that cannot be forwarded are refused, except consumer offset queries, which are returned to the caller.
+    /// RocketMQ's consumer treats any error as "no offset", and would skip to the end of the queue.
     pub(crate) async fn forward_all(
         &mut self,
         broker: &Broker,
@@ -73,13 +75,14 @@ impl ForwardQueue {
         let handover_start = broker.forwarding.last_window_start();
         let hold = broker.timings.master_wait;
         let mut deadline = boot_time() + hold;
-        if !is_elected_slave(broker) {
+        if !is_slave_of_elected_master(broker) {
             deadline = deadline.min(handover_start + hold * HOLDS_PER_HANDOVER);
         }
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
             if let Some(master) = connect_to_master(broker).await {
-                // Hold back the requests after a removal until it is answered. The last attempt sends everything.
+                // If a request removes messages, hold back the later requests until it is answered. The last attempt
+                // sends everything.
                 let later = pending.split_off(if is_last_attempt {
                     pending.len()
                 } else {
@@ -89,7 +92,7 @@ impl ForwardQueue {
                     has_account: broker.account.is_some(),
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
-                pending = call_all(&master, signing, pending, is_last_attempt, answers).await;
+                pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
                 // Record that a client has just used the old route.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
@@ -112,18 +115,20 @@ impl ForwardQueue {
     }
 }
 
-/// Whether a slave may answer a deletion with success and do nothing, for tools that send it to the master and to every
-/// slave. Not if the sender could mistake this broker for the master, and so send it nowhere else.
+/// Whether this slave may answer a deletion with success and do nothing. Some tools send a deletion to the master and
+/// to every slave, and the master's deletion is replicated anyway. It is unsafe if the sender could have mistaken this
+/// broker for the master, because then nobody would delete.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
-    // The sender could do so if masters are elected, if this broker was recently the master, or if the master is
+    // That mistake is possible if masters are elected, if this broker was recently the master, or if the master is
     // unreachable.
     !broker.role.uses_elections()
         && broker.forwarding.open_since().is_none()
         && !*broker.master.watch_unreachable().borrow()
 }
 
-/// Whether this is a slave whose elected master takes its requests, or is expected to soon.
-fn is_elected_slave(broker: &Broker) -> bool {
+/// Whether this is a slave that can forward to an elected master, which is reachable or has been unreachable only
+/// briefly.
+fn is_slave_of_elected_master(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.uses_elections()
         // A master of an earlier release would not check the client's rights on a forwarded request.
@@ -131,8 +136,8 @@ fn is_elected_slave(broker: &Broker) -> bool {
         && broker.master.unreachable_for() < broker.timings.master_wait * HOLDS_PER_HANDOVER
 }
 
-/// How many requests may be forwarded together: up to and including the first that removes messages. If a recall were
-/// retried after later sends, it could remove their messages.
+/// How many requests may be forwarded together: up to and including the first that removes messages, such as the recall
+/// of a timed message. If that request were retried after later sends, it could remove their messages.
 fn count_up_to_removal(requests: &[Command]) -> usize {
     let removal = requests
         .iter()
@@ -151,13 +156,13 @@ fn refuse(requests: impl Iterator<Item = Command>, answers: &mut Answers<'_>) {
     }
 }
 
-/// Whether the request has the `FORWARDED` marker. Its value is empty, so `contains` would not find it in a binary
-/// header.
+/// Whether the request has the `FORWARDED` marker. `ext.contains` cannot be used: the marker's value is empty, and
+/// binary headers treat empty values as absent.
 fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
 
-/// Whether a queued request is a send. All other forwarded codes have `Trait::Forwarded`.
+/// Whether a queued request is a send. The queue holds only sends and requests whose code has `Trait::Forwarded`.
 fn is_send(request: &Command) -> bool {
     !Trait::Forwarded.applies_to(request.code)
 }
@@ -188,7 +193,7 @@ async fn connect_to_master(broker: &Broker) -> Option<Connection> {
 }
 
 /// Forwards the requests in a pipeline and relays the answers. Returns the requests to retry.
-async fn call_all(
+async fn forward_batch(
     master: &Connection,
     signing: Signing,
     requests: Vec<Command>,
@@ -199,10 +204,10 @@ async fn call_all(
     let call =
         |request| master.start_call(wrap_forwarded(request, source, signing), ANSWER_TIMEOUT);
     let calls: Vec<_> = requests.iter().map(call).collect();
-    let mut pending = Vec::new();
+    let mut to_retry = Vec::new();
     for (request, call) in requests.into_iter().zip(calls) {
         let Ok(call) = call else {
-            pending.push(request);
+            to_retry.push(request);
             continue;
         };
         let outcome_unknown = |error| {
@@ -217,7 +222,7 @@ async fn call_all(
         let must_retry = if is_offset_query(&request) {
             // Retry a query that has failed, or that follows a request which is being retried. A new master answers
             // queries while it still refuses commits, so the query could overtake an earlier commit.
-            !pending.is_empty()
+            !to_retry.is_empty()
                 || !matches!(answer.code, response::SUCCESS | response::QUERY_NOT_FOUND)
         } else {
             !is_last_attempt
@@ -227,16 +232,16 @@ async fn call_all(
                 )
         };
         if must_retry {
-            pending.push(request);
+            to_retry.push(request);
             continue;
         }
         if is_send(&request) {
-            // Refuse the earlier sends that are still pending: retrying them would store them after this send, out of
-            // order.
-            refuse(pending.extract_if(.., |earlier| is_send(earlier)), answers);
+            // This send has its final answer, so refuse the earlier sends that await a retry. They would be stored
+            // after it, out of order.
+            refuse(to_retry.extract_if(.., |earlier| is_send(earlier)), answers);
         }
         answers.answers_to(request.code);
         answers.answer(request.id(), answer.with_ext(FORWARDED, "true"));
     }
-    pending
+    to_retry
 }

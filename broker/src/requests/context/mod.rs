@@ -54,9 +54,11 @@ type BlockingWork =
 /// An answer, and what it still waits for.
 pub(crate) struct PendingResponse {
     answer: Command,
+    /// The metadata change that must be durable first.
     change: PendingChange,
     awaits_registration: bool,
-    awaits_other_sets: bool,
+    awaits_group_discovery: bool,
+    /// A topic purge or deletion that the archive (tiered storage) must record first.
     removal: Option<Removal>,
     /// If set, a future whose result replaces this response.
     deferred: Option<BoxFuture<'static, Result<Self, Refusal>>>,
@@ -68,7 +70,7 @@ impl From<Command> for PendingResponse {
             answer,
             change: PendingChange::NONE,
             awaits_registration: false,
-            awaits_other_sets: false,
+            awaits_group_discovery: false,
             removal: None,
             deferred: None,
         }
@@ -84,8 +86,9 @@ impl PendingResponse {
         }
     }
 
-    /// An answer that `work` produces asynchronously, holding neither a thread nor a permit while it waits for the name
-    /// servers. Only for handlers under `RequestContext::run_blocking`.
+    /// An answer that the future `work` produces, for a handler that must wait for the name servers. `work` runs after
+    /// the handler has released its thread and its concurrency permit. Only for handlers under
+    /// `RequestContext::run_blocking`.
     pub(crate) fn deferred(
         request: &Command,
         work: impl Future<Output = Result<Self, Refusal>> + Send + 'static,
@@ -104,11 +107,12 @@ impl PendingResponse {
         }
     }
 
-    /// Like [`PendingResponse::and_registered`]. The answer also waits until the groups that read a new topic on other
-    /// brokers have offsets on this broker.
-    pub(crate) fn and_readers_adopted(self) -> Self {
+    /// Like [`PendingResponse::and_registered`], for a topic that is new on this broker. Consumer groups may already
+    /// read the topic on other brokers. The answer also waits briefly until this broker has discovered those groups and
+    /// given them start offsets.
+    pub(crate) fn and_groups_discovered(self) -> Self {
         Self {
-            awaits_other_sets: true,
+            awaits_group_discovery: true,
             ..self.and_registered(true)
         }
     }
@@ -125,7 +129,7 @@ impl PendingResponse {
     /// Waits for everything that the answer depends on, and returns it.
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
-        if self.awaits_other_sets {
+        if self.awaits_group_discovery {
             tokio::join!(
                 broker.registration.wait_briefly(&broker.stopping),
                 broker
@@ -191,14 +195,14 @@ impl RequestContext<'_, '_> {
         request: &Command,
         handler: impl FnOnce(&Self, &Command) -> Result<A, Refusal>,
     ) -> Result<(), Refusal> {
-        let done: PendingResponse = handler(self, request)?.into();
-        done.send(self.broker, request.id(), self.answers);
+        let response: PendingResponse = handler(self, request)?.into();
+        response.send(self.broker, request.id(), self.answers);
         Ok(())
     }
 
     /// Runs `work` on the blocking pool, within the concurrency limit for admin requests, and answers when it is done.
-    /// For requests that read files or scan tables. `work` may wait for another process only if
-    /// `permits::semaphore_for` gives its request code a separate limit.
+    /// For requests that read files or scan tables. If `work` waits for another process, it would hold up the other
+    /// admin requests, so its request code needs a separate limit in `permits::semaphore_for`.
     pub(crate) fn run_blocking<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
@@ -222,8 +226,9 @@ impl RequestContext<'_, '_> {
         })
     }
 
-    /// Runs async `work` in a task, within the concurrency limit for `peer`, and answers when it is done.
-    pub(crate) fn await_peer(
+    /// Runs async `work` that waits for another process, and answers when it is done. `peer` is the kind of that
+    /// process, such as consumers or slaves. Each kind has its own concurrency limit.
+    pub(crate) fn run_awaiting_peer(
         &mut self,
         peer: Peer,
         request: Command,
@@ -231,7 +236,7 @@ impl RequestContext<'_, '_> {
         + Send
         + 'static,
     ) -> Result<(), Refusal> {
-        let admission = admit(self.broker, &request)?;
+        let admission = reserve_request_bytes(self.broker, &request)?;
         let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         spawn(async move {
@@ -248,7 +253,7 @@ impl RequestContext<'_, '_> {
     /// The body of `run_blocking`. It is not generic, to avoid compiling two tasks for each of some fifty handlers.
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
-        let admission = admit(self.broker, &request)?;
+        let admission = reserve_request_bytes(self.broker, &request)?;
         // If the request removes messages from a deduplicated topic, this guard holds back the connection's later sends
         // to that topic.
         let removal_guard = self
@@ -265,18 +270,18 @@ impl RequestContext<'_, '_> {
             };
             // Move the request into the closure, so that its read buffer is freed when the work ends. The outer
             // `Result` fails if the work panics, and the inner one if it refuses the request.
-            let worker = broker.clone();
-            let mut done = in_thread(move || work(&worker, &request)).await;
+            let broker_for_work = broker.clone();
+            let mut outcome = in_thread(move || work(&broker_for_work, &request)).await;
             drop(permit);
-            if let Ok(Ok(response)) = &mut done
+            if let Ok(Ok(response)) = &mut outcome
                 && let Some(deferred) = response.deferred.take()
             {
-                done = Ok(deferred.await);
+                outcome = Ok(deferred.await);
             }
             drop(removal_guard);
             drop(admission);
-            match done {
-                Ok(Ok(done)) => responder.respond(done.finish(&broker).await),
+            match outcome {
+                Ok(Ok(response)) => responder.respond(response.finish(&broker).await),
                 Ok(Err(refusal)) => responder.respond(Err(refusal)),
                 Err(error) => {
                     tracing::error!(opaque = id.opaque, %error, "a request's work failed");
@@ -289,7 +294,7 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Success with a header.
+    /// Sends a success answer with `header`.
     pub(crate) fn ok_with<'h>(&mut self, id: RequestId, header: &impl Header<'h>) {
         self.answers
             .answer_head(id, response::SUCCESS, None, Some(header), &[]);
@@ -297,7 +302,10 @@ impl RequestContext<'_, '_> {
 }
 
 /// Charges the size of a waiting request against `maxPendingRequestBytes`.
-pub(crate) fn admit(broker: &Broker, request: &Command) -> Result<Admission, Refusal> {
+pub(crate) fn reserve_request_bytes(
+    broker: &Broker,
+    request: &Command,
+) -> Result<Admission, Refusal> {
     let fields = request
         .ext
         .iter()

@@ -1,6 +1,9 @@
 //! Preserves the order of one connection's sends to a deduplicated topic (`dedup.window`) when they have to wait in
-//! separate tasks. A send waits while the topic's deduplication index loads, or for an earlier request that removes
-//! messages, such as a recall, since that decides whether the send is a duplicate.
+//! separate tasks.
+//!
+//! A send waits while the topic's deduplication index loads. It also waits for the connection's earlier *removals*:
+//! requests that remove messages, such as the recall of a timed message. A resend of a removed message is not a
+//! duplicate, so the removal must take effect first.
 
 use std::collections::BTreeMap;
 
@@ -58,6 +61,7 @@ impl PendingQueues {
             .ext
             .get("topic")
             .filter(|_| Trait::RemovesMessages.applies_to(command.code))?;
+        // Return `None` unless the topic is deduplicated.
         broker.sends.dedup.window_ms_of(topic)?;
         self.forget_finished();
         let done = CancellationToken::new();
@@ -67,6 +71,7 @@ impl PendingQueues {
         Some(done.drop_guard())
     }
 
+    /// Queues a send behind the topic's previous send, and behind the removals that have arrived since.
     pub(crate) fn enqueue_send(&mut self, topic: &str) -> QueueTicket {
         let done = CancellationToken::new();
         let queue = self.0.entry(topic.to_owned()).or_default();
@@ -80,8 +85,8 @@ impl PendingQueues {
         }
     }
 
-    /// Waits for the queued sends that are no longer blocked. Otherwise the queue of a busy producer would never become
-    /// empty.
+    /// Waits until the queues that nothing blocks any more have emptied. New sends must join a queue as long as it
+    /// exists, so without this pause the queue of a busy producer would never go away.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

@@ -21,8 +21,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum time between two comparisons.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares this broker's attachments with those of each other set, until none is missing. Later changes arrive as
-/// admin requests.
+/// Compares this broker's attachments with those of each other set, until it lacks none of them. That set is
+/// then *settled*, and not asked again, because admin tools send later changes to all brokers.
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
@@ -40,8 +40,9 @@ impl AttachmentCheck {
         }
     }
 
-    /// Compares again after each registration, since the name servers may know more sets by then, and while a set is not settled.
-    pub(crate) async fn repeat(mut self, registration: &Registration) {
+    /// Keeps comparing. Once all known sets are settled and nothing is missing, waits for this broker's next
+    /// registration at the name servers, which may know more sets by then. Never returns.
+    pub(crate) async fn compare_repeatedly(mut self, registration: &Registration) {
         let mut seen = registration.registered.get();
         loop {
             tokio::time::sleep(MIN_INTERVAL).await;
@@ -54,8 +55,8 @@ impl AttachmentCheck {
         }
     }
 
-    /// Runs one comparison. Returns whether all sets that the name servers know are settled. A broker that follows the
-    /// cluster's catalog gets its attachments from there, and asks no set.
+    /// Runs one comparison. Returns whether all sets that the name servers know are settled. A broker that has a
+    /// catalog (the cluster-wide settings) gets its attachments from there, and asks no set.
     pub(crate) async fn compare(&mut self) -> bool {
         if self.filters.log.tables().catalog.version().is_some() {
             self.filters.missing.forget_all();
@@ -68,8 +69,9 @@ impl AttachmentCheck {
         let answers = join_all(calls).await;
         for (set, answer) in sets.keys().zip(answers) {
             let is_settled = match answer {
+                // `hidden` is the number of attachments that this broker's account may not see.
                 Ok(found) => self.filters.compare_with(set, found.visible, found.hidden),
-                // RocketMQ and the first releases have no deployed filters.
+                // Apache RocketMQ and early mini-MQ releases have no deployed filters.
                 Err(PeerError::Refused {
                     code: response::REQUEST_CODE_NOT_SUPPORTED,
                     ..
@@ -96,7 +98,7 @@ impl AttachmentCheck {
         sets.keys().all(|set| self.settled.contains(set))
     }
 
-    /// The address of each set's master, or else of a slave, by the name of the set.
+    /// For each unsettled set, by name: the address of its master, or else of a slave.
     async fn unsettled_sets(&self) -> BTreeMap<String, String> {
         let lookup = SetLookup {
             peers: &self.peers,

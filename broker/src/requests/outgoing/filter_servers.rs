@@ -1,5 +1,7 @@
-//! RPCs to filter servers, the separate processes that run deployed filters: loading a filter's module, and evaluating
-//! messages with it. An attachment binds a filter to a consumer group and a topic.
+//! The broker's RPCs to filter servers, the separate processes that run the filters which operators deploy:
+//! `LOAD_FILTER` compiles a filter's WebAssembly module, and `JUDGE_MESSAGES` evaluates messages with it.
+//! An *attachment* binds a filter to a consumer group and a topic. A *runner* is a registered filter server that
+//! supports these requests.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,6 +46,7 @@ pub(crate) struct ConnectedFilterServers {
 
 impl FilterRunner for ConnectedFilterServers {
     fn is_available(&self) -> bool {
+        // The argument only chooses among the runners, so any value will do.
         self.filter_servers.pick_runner(0).is_some()
     }
 
@@ -139,32 +142,33 @@ impl ConnectedFilterServers {
             Purpose::Delivery { max_kept } => request.with_ext(MAX_KEPT, &max_kept.to_string()),
             Purpose::Trial => request.with_ext(DRY_RUN, "true"),
         };
-        // The queues of a topic are spread over the servers.
+        // `affinity` picks the server. Each queue stays with one server, and the queues of a topic are spread over all
+        // of them.
         let affinity =
             (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
         let started = Instant::now();
-        let mut why = NO_SERVER.to_owned();
+        let mut last_error = NO_SERVER.to_owned();
         while started.elapsed() < SERVER_WAIT && !self.stopping.is_cancelled() {
             if let Some(server) = self.filter_servers.pick_runner(affinity) {
                 match evaluate_on(&self.filter_servers, &server, attached, &request).await {
-                    // The filter is not loaded: it is still compiling for another request, or a quick series of
-                    // attachments has evicted it.
+                    // The server still lacks the filter: it is compiling it for another request, or has evicted it for
+                    // newer attachments.
                     Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
-                        why = "the filter server has not loaded it yet".to_owned()
+                        last_error = "the filter server has not loaded it yet".to_owned()
                     }
                     Ok(answer) if answer.code == STILL_COMPILING => {
-                        why = answer.remark().to_owned()
+                        last_error = answer.remark().to_owned()
                     }
                     Ok(answer) => return Ok(answer),
                     Err(error) => {
                         self.filter_servers.record_failure(&server);
-                        why = format!("the filter server does not answer: {error}");
+                        last_error = format!("the filter server does not answer: {error}");
                     }
                 }
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        Err(why)
+        Err(last_error)
     }
 }
 
@@ -195,11 +199,11 @@ async fn evaluate_on(
     if answer.code != response::QUERY_NOT_FOUND {
         return Ok(answer);
     }
-    let loading = attached.load_lock(server.id());
-    let Ok(load_guard) = loading.try_lock() else {
+    let load_lock = attached.load_lock(server.id());
+    let Ok(load_guard) = load_lock.try_lock() else {
         // Another request is loading the filter. Wait for it, but release the lock at once, so that the waiters run
         // concurrently.
-        drop(loading.lock().await);
+        drop(load_lock.lock().await);
         return server.call(request.clone(), EVALUATION_TIMEOUT).await;
     };
     // The previous holder of the lock may have loaded the filter.
@@ -238,7 +242,8 @@ pub(super) async fn load(
     if let Some(attachment) = attachment {
         registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
-    // An older filter server rejects an expression filter with a misleading error: an empty module, or unknown syntax.
+    // The broker has validated the expression, so a server that refuses it is of an older release. Its own error (an
+    // empty module, or unknown syntax) would mislead, so add advice.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()
     {

@@ -16,7 +16,9 @@ pub(crate) use filter_servers::ConnectedFilterServers;
 pub(crate) use group_settings::copy_missing_group;
 pub(crate) use notices::send_notices;
 pub(crate) use peers::RemotePeers;
-pub(super) use peers::{FROM_SLAVE, GREETING, HIDDEN_ATTACHMENTS, HIDDEN_OFFSETS, TOPIC_LIST};
+pub(super) use peers::{
+    FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_ATTACHMENTS, HIDDEN_OFFSETS, TOPIC_LIST,
+};
 pub(crate) use precompile::{compiling_modules, keep_precompiling};
 pub(crate) use producers::ConnectedProducers;
 pub(crate) use readers::adopt_readers;

@@ -1,5 +1,9 @@
 //! The network implementation of the `Peers` trait: encodes this broker's RPCs to name servers and other brokers, and
-//! decodes the answers.
+//! decodes the answers. The trait documents each call.
+//!
+//! A *set* is a master and its slaves. The *catalog* is the cluster-wide settings on the name servers. An *attachment*
+//! applies a server-side filter to a consumer group and topic. A topic's *readers* are the groups that consume it.
+//! A *report* is a broker's heartbeat to the name servers that elect masters.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -51,11 +55,12 @@ pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
 /// A field of `GET_ALL_CONSUMER_OFFSET`: only these topics, separated by `;`. A broker that does not know the field
 /// answers with all topics.
 pub(crate) const TOPIC_LIST: &str = "topicList";
-/// A field of `GET_ALL_CONSUMER_OFFSET`: this is the sending broker's first contact.
-pub(crate) const GREETING: &str = "greeting";
+/// A field of `GET_ALL_CONSUMER_OFFSET`: the sender contacts this broker for the first time, so this broker may not
+/// know the sender's set yet.
+pub(crate) const FIRST_CONTACT_FIELD: &str = "greeting";
 /// A field of the answer to a request with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
 pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";
-/// A field of the same answer: its sender is not the master.
+/// A field of the answer to a request with [`TOPIC_LIST`]: the answering broker is not the master.
 pub(crate) const FROM_SLAVE: &str = "fromSlave";
 
 /// Reaches other servers through the wrapped remoting client.
@@ -89,7 +94,7 @@ impl RemotePeers {
     }
 
     /// Sends a request, and decodes the answer with `read`, whatever its response code.
-    fn call_any<T>(
+    fn call_accepting_any_code<T>(
         &self,
         target: Target<'_>,
         request: Command,
@@ -101,14 +106,14 @@ impl RemotePeers {
         Box::pin(async move { read(client.call(&address, request, timeout).await?) })
     }
 
-    /// As [`RemotePeers::call_any`], but any code other than 0 is an error.
+    /// Sends a request, and decodes a successful answer with `read`. Any other response code is an error.
     fn call<T>(
         &self,
         target: Target<'_>,
         request: Command,
         read: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
     ) -> Call<T> {
-        self.call_any(target, request, |answer| match answer.code {
+        self.call_accepting_any_code(target, request, |answer| match answer.code {
             response::SUCCESS => read(answer),
             _ => Err(refused(&answer)),
         })
@@ -188,7 +193,7 @@ impl Peers for RemotePeers {
             request = request.with_ext(MASTER_EPOCH, &epoch.to_string());
         }
         let cluster = header.cluster_name.to_owned();
-        self.call_any(server, request, move |answer| {
+        self.call_accepting_any_code(server, request, move |answer| {
             let header = answer
                 .header::<RegisterBrokerResponse<'_>>()
                 .unwrap_or_default();
@@ -231,9 +236,9 @@ impl Peers for RemotePeers {
             let has_changed = answer
                 .header::<QueryDataVersionResponse>()
                 .map_or(true, |header| header.changed);
-            let is_other =
+            let body_has_other_version =
                 DataVersion::from_json(&answer.body).is_ok_and(|version| version != local_version);
-            Ok(has_changed || !answer.body.is_empty() && is_other)
+            Ok(has_changed || !answer.body.is_empty() && body_has_other_version)
         })
     }
 
@@ -288,7 +293,7 @@ impl Peers for RemotePeers {
         let mut request = Command::request(request::GET_ALL_CONSUMER_OFFSET)
             .with_ext(TOPIC_LIST, &topics.join(";"));
         if is_first_contact {
-            request.ext.push(GREETING, "true");
+            request.ext.push(FIRST_CONTACT_FIELD, "true");
         }
         self.call(broker, request, |answer| {
             let offsets =
@@ -326,8 +331,8 @@ impl Peers for RemotePeers {
             request::GET_TOPIC_STATS_INFO,
             &GetTopicStatsInfoRequest { topic },
         );
-        // A busy broker has not looked. Any other refusal counts as "no such topic".
-        self.call_any(broker, request, |answer| match answer.code {
+        // `SYSTEM_BUSY` says nothing about the topic, so it is an error. Any other refusal counts as "no such topic".
+        self.call_accepting_any_code(broker, request, |answer| match answer.code {
             response::SYSTEM_BUSY => Err(refused(&answer)),
             code => Ok(code == response::SUCCESS),
         })

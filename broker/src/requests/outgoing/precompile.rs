@@ -1,6 +1,7 @@
-//! Makes the filter servers compile deployed filter modules before a consumer group needs them. Compiling a large
-//! module can take minutes, which would otherwise stall the group after a failover or a restart. A module is "attached"
-//! if a group uses it.
+//! Makes the filter servers (the processes that run message filters) compile WebAssembly modules before a consumer
+//! group needs them. Compiling a large module can take minutes, which would otherwise stall the group after a failover
+//! or a restart. An operator *deploys* versions of a filter's module to the broker, and *attaches* one to a group.
+//! Modules are identified by their hashes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,8 @@ use super::filter_servers::load;
 /// Interval between checks for new modules and new filter servers.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs on masters and slaves alike, and never returns.
+/// Periodically sends the needed modules to each filter server that has not compiled them all. Runs on masters and
+/// slaves alike, and never returns.
 pub(crate) async fn keep_precompiling(
     registry: &FilterServerRegistry,
     deployed: &DeployedFilterTable,
@@ -49,8 +51,8 @@ pub(crate) fn compiling_modules(
     hashes
 }
 
-/// The hashes of the attached modules, and then of each filter's newest one, which is likely to be attached next. If a server cannot
-/// cache them all, small ones are left out, since they compile quickly.
+/// The hashes of the modules to precompile: the attached ones, and then each filter's newest version, which is likely
+/// to be attached next. If they exceed a server's cache, small ones are left out, since they compile quickly.
 fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
     let all_attached = deployed.all_attached();
     let attached = BTreeSet::from_iter(
@@ -92,6 +94,7 @@ async fn precompile(
         let Some(module) = deployed.module(hash) else {
             continue;
         };
+        // `None`: only compile the module, without starting it for a group.
         let Ok(answer) = load(registry, server, None, &module).await else {
             return;
         };

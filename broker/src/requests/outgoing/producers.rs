@@ -1,5 +1,6 @@
-//! Asks a producer for the state of its transaction: code 39 (`AbstractTransactionalMessageCheckListener` of RocketMQ
-//! 4.9.8).
+//! Sends transaction checks (`AbstractTransactionalMessageCheckListener` of RocketMQ 4.9.8). A *half message* is a
+//! transactional message that is neither committed nor rolled back yet. It waits in a system topic, with its real topic
+//! and queue in its properties. A *check* asks a producer of its group for the transaction's outcome.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub(crate) struct ConnectedProducers {
 }
 
 impl ConnectedProducers {
-    fn reachable(&self, group: &str, topic: &str) -> Vec<Member> {
+    fn reachable_producers(&self, group: &str, topic: &str) -> Vec<Member> {
         let mut members = self.clients.producers_of(group).unwrap_or_default();
         // Any account can join a producer group, so ask only producers that may send to the topic.
         members.retain(|member| {
@@ -43,11 +44,12 @@ impl Producers for ConnectedProducers {
     fn can_be_asked(&self, half: &MessageView) -> bool {
         let properties = half.properties();
         let group = properties.get(property::PGROUP).unwrap_or_default();
-        real_queue(properties).is_some_and(|(topic, _)| !self.reachable(group, topic).is_empty())
+        real_queue(properties)
+            .is_some_and(|(topic, _)| !self.reachable_producers(group, topic).is_empty())
     }
 
-    /// Sends a check to one producer. `stored` and `properties` belong to the copy of the half (uncommitted) message
-    /// that was appended for this check.
+    /// Sends a check for the half message `message` to one producer. Before each check, the caller appends a new copy
+    /// of the half message to the log; `properties` and `stored` describe that copy.
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
         let parsed = properties.properties();
         let group = parsed.get(property::PGROUP).unwrap_or_default();
@@ -58,8 +60,9 @@ impl Producers for ConnectedProducers {
             );
             return;
         };
-        let members = self.reachable(group, topic);
-        // The producer sees the message under its real topic, with the copy's offsets, which its answer will name.
+        let members = self.reachable_producers(group, topic);
+        // The producer gets the message under its real topic. The offsets are those of the copy, because the producer
+        // sends them back to identify what to commit or roll back.
         let mut fields = message.fields();
         fields.topic = topic;
         fields.queue_id = queue_id;
@@ -79,12 +82,12 @@ impl Producers for ConnectedProducers {
             physical_offset: stored.physical_offset.get(),
         };
         let id = id.to_string();
-        let unique = parsed.get(property::UNIQ_KEY);
+        let unique_key = parsed.get(property::UNIQ_KEY);
         let header = CheckTransactionStateRequest {
             tran_state_table_offset: stored.queue_offset.get(),
             commit_log_offset: stored.physical_offset.get(),
-            msg_id: unique,
-            transaction_id: unique,
+            msg_id: unique_key,
+            transaction_id: unique_key,
             offset_msg_id: Some(&id),
             bname: Some(&self.identity.name),
         };
@@ -107,7 +110,7 @@ impl Producers for ConnectedProducers {
         tracing::warn!(
             group,
             topic,
-            key = unique.unwrap_or_default(),
+            key = unique_key.unwrap_or_default(),
             connections = members.len(),
             "a transaction is not decided and no producer of its group can be asked; the next round tries again"
         );

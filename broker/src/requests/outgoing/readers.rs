@@ -1,10 +1,12 @@
-//! Discovers which consumer groups already read this master's topics on other broker sets (a master and its slaves),
-//! and "adopts" them: gives them offsets here. Otherwise, when a topic is extended to this broker, an existing group
-//! would look new here, and could skip the first messages. The results go to `consume/positions/new_sets.rs`.
+//! A background task that keeps existing consumer groups from skipping messages when their topic is extended to this
+//! broker. Such a group has no offsets here, so it would be treated as new and might start at the end of the queues.
+//! The task asks the other broker sets (each a master and its slaves) for the *readers* of each topic, the groups that
+//! consume it there, and *adopts* them: gives them offsets at the beginning of the queues here. It publishes its
+//! progress in `positions.new_sets`, which the handlers of offset requests consult.
 //!
-//! Each set is asked once about each topic, as early as possible: a group that starts later really is new, and chooses
-//! its own start. The topic is then "settled" for that set. This state is not persisted, so a new master asks again.
-//! The first request to a set is a "greeting", which makes that set run its own discovery.
+//! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
+//! and chooses its own start. The list of pending topics is not persisted, so a new master asks again. The first
+//! request to a set is a *greeting*, which tells that set about this one and makes it run its own discovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +31,7 @@ const MAX_TOPICS_PER_REQUEST: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The backoff after a failed round doubles from this up to `DISCOVERY_INTERVAL`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// Interval between searches for sets that have not greeted.
+/// Interval between rounds when nothing triggers one. These rounds find the sets that have sent no greeting.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// A set that the name servers have not listed for this long counts as removed.
 const MAX_ABSENCE: Duration = Duration::from_secs(600);
@@ -63,15 +65,16 @@ struct OtherSet {
     /// The set's brokers by id. Empty while the name servers do not list the set.
     addresses: BTreeMap<i64, String>,
     last_listed: Instant,
-    /// The topics about which the set has yet to be asked. Usually empty, so more sets add no work to a round.
-    unsettled: BTreeSet<String>,
+    /// The topics about which the set has not answered yet. Usually empty, so a round normally sends this set no
+    /// request.
+    pending_topics: BTreeSet<String>,
     is_greeted: bool,
 }
 
 /// The state of the discovery, kept between rounds.
 struct Discovery<'a> {
     client: DiscoveryClient<'a>,
-    /// Whether each topic is readable.
+    /// This master's application topics, each with whether it is readable.
     topics: BTreeMap<String, bool>,
     /// `None`: no name server has answered yet.
     sets: Option<BTreeMap<String, OtherSet>>,
@@ -84,13 +87,15 @@ struct DiscoveryClient<'a> {
     peers: &'a dyn Peers,
 }
 
-/// Runs a round after each change of topics or of the role, and when a set appears. Ends when the broker stops.
+/// Runs a discovery round after each change of topics or of the broker's role, and when a set appears. Ends when the
+/// broker stops.
 pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // `last_covered_registration` is the number of the last registration that a round has handled, and `None` while this task is not
-    // running. Set it before the task is first polled, so that requests already wait for it.
+    // Changes that the broker registers at the name servers have sequence numbers. `last_covered_registration` is the last one that a
+    // round has handled, and offset requests wait for it unless it is `None` (task not running). Set it before the task
+    // is first polled, so that early requests wait too.
     broker
         .positions
         .new_sets
@@ -115,7 +120,7 @@ pub(crate) fn adopt_readers(
 
 async fn repeat_rounds(client: DiscoveryClient<'_>) {
     let broker = client.broker;
-    let shared = &broker.positions.new_sets;
+    let progress_state = &broker.positions.new_sets;
     let registered = &broker.registration.registered;
     let mut discovery = Discovery {
         client,
@@ -137,23 +142,28 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
             pause = backoff;
             backoff = DISCOVERY_INTERVAL.min(backoff * 2);
         }
-        let earlier = std::mem::replace(&mut *shared.failure.lock(), failure);
+        let previous_failure = std::mem::replace(&mut *progress_state.failure.lock(), failure);
         // Log only the first of consecutive failures.
-        if let Some(problem) = shared.problem().filter(|_| earlier.is_none()) {
+        if let Some(problem) = progress_state
+            .problem()
+            .filter(|_| previous_failure.is_none())
+        {
             tracing::warn!("{problem}");
         }
-        shared.last_covered_registration.set(Some(registration));
+        progress_state
+            .last_covered_registration
+            .set(Some(registration));
         tokio::select! {
             biased;
             _ = registered.until(|latest| latest != registration) => {}
-            () = shared.peer_changed.notified() => {}
+            () = progress_state.peer_changed.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
 }
 
 impl Discovery<'_> {
-    /// Refreshes the list of other sets from the name servers. Returns whether one has answered.
+    /// Refreshes the list of other sets from the name servers. Returns `false` if no name server has answered.
     async fn find_sets(&mut self) -> bool {
         let Some(routes) = self.client.other_sets().await else {
             return false;
@@ -164,7 +174,7 @@ impl Discovery<'_> {
             let set = sets.entry(name).or_insert_with(|| OtherSet {
                 addresses: BTreeMap::new(),
                 last_listed: Instant::now(),
-                unsettled: self.topics.keys().cloned().collect(),
+                pending_topics: self.topics.keys().cloned().collect(),
                 is_greeted: false,
             });
             set.addresses = route.broker_addrs;
@@ -182,7 +192,7 @@ impl Discovery<'_> {
         true
     }
 
-    /// Asks every set about its unsettled topics. Fails with the reason why a topic remains unsettled.
+    /// Asks every set about its pending topics. Fails with the reason why a topic is still pending.
     async fn ask_sets(&mut self) -> Result<(), String> {
         self.refresh_topics();
         let Self {
@@ -205,8 +215,8 @@ impl Discovery<'_> {
                 let Err(error) = set.ask(client, name).await else {
                     return Ok(());
                 };
-                set.settle_by_routes(client, name).await;
-                set.unsettled.first().map_or(Ok(()), |topic| {
+                set.resolve_by_routes(client, name).await;
+                set.pending_topics.first().map_or(Ok(()), |topic| {
                     Err(format!(
                         "topic {topic} at {name}: {error}{}",
                         error.remedy()
@@ -217,16 +227,16 @@ impl Discovery<'_> {
         join_all(queries).await.into_iter().collect()
     }
 
-    /// Refreshes the list of topics, and marks new, recreated and newly readable topics as unsettled. A slave stores no
-    /// offsets, so its list is empty.
+    /// Refreshes the list of topics, and marks new, recreated and newly readable topics as pending at every set. A
+    /// slave stores no offsets, so its list is empty.
     fn refresh_topics(&mut self) {
         let broker = self.client.broker;
-        let shared = &broker.positions.new_sets;
-        let deleted = shared.deleted_topics.lock().clone();
+        let progress_state = &broker.positions.new_sets;
+        let deleted = progress_state.deleted_topics.lock().clone();
         let before = std::mem::take(&mut self.topics);
         if !broker.config.get().is_slave() {
             for settings in broker.topics.snapshot().1 {
-                if self.client.is_shared(&settings.topic_name) {
+                if self.client.is_application_topic(&settings.topic_name) {
                     let is_readable =
                         perm::is_readable(settings.perm) && settings.read_queue_nums > 0;
                     self.topics.insert(settings.topic_name.clone(), is_readable);
@@ -240,12 +250,13 @@ impl Discovery<'_> {
             .filter(|name| !before.contains_key(*name))
         {
             for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
-                set.unsettled.insert(name.clone());
+                set.pending_topics.insert(name.clone());
             }
         }
         // Topics that were deleted, recreated or made readable: forget what is known of their readers.
         for (name, was_readable) in before {
-            // Groups that started while the topic was unreadable here have not seen its queues.
+            // A topic that has become readable is asked about again: groups may have started elsewhere while its queues
+            // here were hidden from them.
             let is_outdated = self
                 .topics
                 .get(&name)
@@ -253,24 +264,24 @@ impl Discovery<'_> {
             if is_outdated || deleted.contains(&name) {
                 for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
                     if self.topics.contains_key(&name) {
-                        set.unsettled.insert(name.clone());
+                        set.pending_topics.insert(name.clone());
                     } else {
-                        set.unsettled.remove(&name);
+                        set.pending_topics.remove(&name);
                     }
                 }
-                shared.unwritten_starts.remove_topic(&name);
-                if let KnownReaders::Of(topics) = &mut *shared.known_readers.lock() {
+                progress_state.unwritten_starts.remove_topic(&name);
+                if let KnownReaders::Of(topics) = &mut *progress_state.known_readers.lock() {
                     topics.remove(&name);
                 }
             }
         }
-        shared
+        progress_state
             .deleted_topics
             .lock()
             .retain(|name| !deleted.contains(name));
     }
 
-    /// Tells the offset service for which topics all readers are known.
+    /// Publishes the topics about which every set has answered. On those, a group without offsets really is new.
     fn publish(&self) {
         let Some(sets) = &self.sets else { return };
         let broker = self.client.broker;
@@ -283,18 +294,18 @@ impl Discovery<'_> {
         let known = if sets.is_empty() {
             KnownReaders::OfAllTopics
         } else {
-            let is_settled = |topic: &String| {
+            let are_readers_known = |topic: &String| {
                 if self.topics.contains_key(topic) {
-                    !sets.iter().any(|set| set.unsettled.contains(topic))
+                    !sets.iter().any(|set| set.pending_topics.contains(topic))
                 } else {
-                    !self.client.is_shared(topic)
+                    !self.client.is_application_topic(topic)
                 }
             };
             let topics = broker.topics.snapshot().1.into_iter();
             KnownReaders::Of(
                 topics
                     .map(|topic| topic.topic_name.clone())
-                    .filter(is_settled)
+                    .filter(are_readers_known)
                     .collect(),
             )
         };
@@ -308,8 +319,8 @@ impl OtherSet {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// Announces a master that has no topics. Otherwise the other set could later mistake it for an old set that was
-    /// unreachable.
+    /// Sends a greeting without topics, for a master that has none yet. Otherwise the other set would first learn of
+    /// this one much later, and could mistake it for an old set that had been unreachable.
     async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
             && !client.broker.config.get().is_slave()
@@ -323,8 +334,8 @@ impl OtherSet {
         }
     }
 
-    /// Asks this set, called `name`, about its unsettled topics, and adopts their readers. Only a complete answer from
-    /// its master settles a topic.
+    /// Asks this set, called `name`, about its pending topics, and adopts their readers. A topic stays pending unless
+    /// the set's master gives a complete answer.
     async fn ask(&mut self, client: DiscoveryClient<'_>, name: &str) -> Result<(), AdoptionError> {
         // The lowest id is the master, if the set has one.
         let (&id, address) = self
@@ -334,9 +345,9 @@ impl OtherSet {
         let address = address.clone();
         let member = Target::new(&address, TIMEOUT);
         let mut outcome = Ok(());
-        let unsettled = self.unsettled.clone();
-        let unsettled = Vec::from_iter(unsettled.iter().map(String::as_str));
-        for asked in unsettled.chunks(MAX_TOPICS_PER_REQUEST) {
+        let pending_topics = self.pending_topics.clone();
+        let pending_topics = Vec::from_iter(pending_topics.iter().map(String::as_str));
+        for asked in pending_topics.chunks(MAX_TOPICS_PER_REQUEST) {
             let readers = client
                 .peers
                 .readers(member, asked, !self.is_greeted)
@@ -351,7 +362,7 @@ impl OtherSet {
                 match client.adopt(name, member, reader).await {
                     Ok(()) => {}
                     Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
-                    // One group must not keep the others from their offsets.
+                    // Keep this topic pending, but go on adopting the other groups.
                     Err(error) => {
                         done.retain(|topic| *topic != reader.topic);
                         outcome = Err(error);
@@ -365,21 +376,21 @@ impl OtherSet {
                 outcome = Err(AdoptionError::NoMaster);
             } else {
                 for topic in done {
-                    self.settle(client, name, topic)?;
+                    self.mark_answered(client, name, topic)?;
                 }
             }
         }
         outcome
     }
 
-    /// The fallback for a set that does not answer: settles the topics whose routes do not include that set, since it
-    /// has no readers of them.
-    async fn settle_by_routes(&mut self, client: DiscoveryClient<'_>, name: &str) {
+    /// The fallback for a set that does not answer. If a topic's route does not include the set, the set has no readers
+    /// of it, so the topic counts as answered.
+    async fn resolve_by_routes(&mut self, client: DiscoveryClient<'_>, name: &str) {
         if !self.addresses.contains_key(&MASTER_ID) {
             return;
         }
         let mut absent = Vec::new();
-        for topic in &self.unsettled {
+        for topic in &self.pending_topics {
             match client.is_in_route(name, topic).await {
                 Some(true) => {}
                 Some(false) => absent.push(topic.to_owned()),
@@ -394,15 +405,15 @@ impl OtherSet {
                 .is_some_and(|sets| sets.contains_key(name))
         {
             for topic in absent {
-                // On failure the topic stays unsettled, is reported, and is asked about again.
-                let _ = self.settle(client, name, &topic);
+                // On failure the topic stays pending, is reported, and is asked about again.
+                let _ = self.mark_answered(client, name, &topic);
             }
         }
     }
 
-    /// Marks `topic` as settled for this set. Groups that were not rewound by now keep their starts, even if they read
-    /// from this set later.
-    fn settle(
+    /// Records that this set has answered about `topic`. From now on, this set cannot cause a rewind of a group that
+    /// has started on the topic here, even if the group later reads from this set.
+    fn mark_answered(
         &mut self,
         client: DiscoveryClient<'_>,
         name: &str,
@@ -413,14 +424,14 @@ impl OtherSet {
             .positions
             .confirm_starts(topic, name)
             .map_err(AdoptionError::Refused)?;
-        self.unsettled.remove(topic);
+        self.pending_topics.remove(topic);
         Ok(())
     }
 }
 
 impl DiscoveryClient<'_> {
     /// Whether `topic` is an application's topic, which other sets may have too.
-    fn is_shared(self, topic: &str) -> bool {
+    fn is_application_topic(self, topic: &str) -> bool {
         !topic.starts_with(name::RETRY_PREFIX) && self.broker.metadata.check_name(topic).is_ok()
     }
 
@@ -471,8 +482,9 @@ impl DiscoveryClient<'_> {
             .map_err(AdoptionError::Refused)
     }
 
-    /// Whether the group may have skipped messages here: it started as a new group while the other set existed but had
-    /// not been asked. If that set was created later, all its records are newer than the group's start.
+    /// Whether the group was mistaken for a new one here, and so may have skipped messages. That needs two things: it
+    /// started here before `set` had answered, and `set` already existed then. The evidence for the latter is a message
+    /// at `set` that is older than the group's start.
     async fn has_skipped(
         self,
         set: &str,
@@ -501,7 +513,7 @@ impl DiscoveryClient<'_> {
         Ok(queues.any(|queue| queue.consumer_offset > 0 && queue.last_timestamp < start_ms))
     }
 
-    /// The other sets by name. `None`: no name server knows this set.
+    /// The other sets by name. `None` if no name server lists this broker's own set.
     async fn other_sets(self) -> Option<BTreeMap<String, BrokerData>> {
         let lookup = SetLookup {
             peers: self.peers,
@@ -512,7 +524,7 @@ impl DiscoveryClient<'_> {
         lookup.others().await
     }
 
-    /// `None`: no name server has the topic's route.
+    /// Whether the topic's route includes `set`. `None` if no name server has the route.
     async fn is_in_route(self, set: &str, topic: &str) -> Option<bool> {
         let servers = name_servers_of(&self.broker.config.get());
         let mut answers: FuturesUnordered<_> = servers

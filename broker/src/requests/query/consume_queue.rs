@@ -1,4 +1,7 @@
 //! The debugging request that lists the raw entries of a consume queue (code 321).
+//!
+//! With `enableConsumeQueueExt`, an entry may point to an *extension unit* in a separate file. The unit holds the tag
+//! hash, and a Bloom filter bit map of the groups whose SQL filters match the message.
 
 use std::sync::Arc;
 
@@ -24,13 +27,13 @@ const MAX_ENTRIES: i32 = 10_000;
 pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumeQueueRequest<'_> = request.header()?;
     let topic = header.topic.unwrap_or_default();
-    let name = format!("{}@{topic}", header.queue_id);
+    let queue_name = format!("{}@{topic}", header.queue_id);
     let queue = broker.store.queues().get(topic, header.queue_id);
-    let queue = queue.ok_or_else(|| Refusal::error(format!("{name} is not exist!")))?;
+    let queue = queue.ok_or_else(|| Refusal::error(format!("{queue_name} is not exist!")))?;
     let min = queue.min_offset();
     let max = queue.max_offset();
     if header.index < min || header.index >= max {
-        let remark = format!("Index {} of {name} is not exist!", header.index);
+        let remark = format!("Index {} of {queue_name} is not exist!", header.index);
         return Ok(success(request).with_remark(remark));
     }
     let mut body = QueryConsumeQueueResponseBody {
@@ -40,10 +43,11 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
     };
     let group = header.consumer_group.filter(|group| !group.is_empty());
     let subscription = group.and_then(|group| {
+        // `?` returns if the group is offline; `.1` is its subscription to the topic, if any.
         let subscription = broker.clients.subscription(group, topic)?.1;
         if let Some(subscription) = &subscription {
             body.subscription_data = Some(subscription.data.clone());
-            body.filter_data = Some(filter_text(broker, group, topic));
+            body.filter_data = Some(registered_filter_json(broker, group, topic));
         }
         subscription
     });
@@ -55,7 +59,8 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
 
     let count = header.count.clamp(0, MAX_ENTRIES) as usize;
     let mut bytes = Vec::new();
-    let unreadable = |error: ReadError| Refusal::error(format!("{name} cannot be read: {error}"));
+    let unreadable =
+        |error: ReadError| Refusal::error(format!("{queue_name} cannot be read: {error}"));
     queue
         .read(header.index, count, &mut bytes, Blocking::Allowed)
         .map_err(unreadable)?;
@@ -68,7 +73,7 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
     Ok(success(request).with_body(body.to_wire()))
 }
 
-fn filter_text(broker: &Broker, group: &str, topic: &str) -> String {
+fn registered_filter_json(broker: &Broker, group: &str, topic: &str) -> String {
     match broker.registered_filters.get(topic, group) {
         Some(data) => String::from_utf8_lossy(&data.to_wire()).into_owned(),
         None => "null".to_owned(),
@@ -86,8 +91,7 @@ fn describe(
         tags_code: entry.tags_code,
         ..Default::default()
     };
-    // With `enableConsumeQueueExt`, `tags_code` can be the address of an extension unit, which holds the real tag hash
-    // and the bit map of SQL filters.
+    // If the entry has an extension unit, `tags_code` is the unit's address instead of the tag hash.
     let mut unit = None;
     if ext::is_address(entry.tags_code) {
         match queue.ext_unit(entry.tags_code, Blocking::Allowed) {

@@ -31,10 +31,13 @@ const MAX_RECORD_BYTES: usize = 8 << 20;
 const MAX_GROUP_STATES: usize = 10_000;
 /// How long a search waits until the index has the messages that were stored before it.
 const INDEX_WAIT: Duration = Duration::from_millis(500);
-/// Each topic costs a lookup in each index file, which is slow if the files are not cached.
+/// The time limit for all index lookups. Each topic costs a lookup in each index file, which is slow if the files are
+/// not cached.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
-/// A search of all topics holds one of the shared admin permits, so it must not wait long for the archive.
+/// The time limit for the archive. It is short, because only a few admin requests may run at once, and this search
+/// occupies one of their slots.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The limit if the request names a topic that has archived messages.
 const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
 /// The index rounds times down by up to this.
 const INDEX_RESOLUTION_MS: i64 = 1000;
@@ -48,7 +51,7 @@ pub(crate) fn locate(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         query: &query,
         answer: Locations::default(),
         record_bytes: 0,
-        group_states: 0,
+        group_state_count: 0,
     };
     let topics = search.topics();
     let log_start = search.search_log(&topics)?;
@@ -63,7 +66,7 @@ struct Search<'s> {
     query: &'s LocateQuery,
     answer: Locations,
     record_bytes: usize,
-    group_states: usize,
+    group_state_count: usize,
 }
 
 impl Search<'_> {
@@ -71,8 +74,9 @@ impl Search<'_> {
         self.rights.allows([AccessLevel::Read.on_topic(topic)])
     }
 
-    /// The topics to search. Retry, dead-letter and system topics hold messages of many topics, so [`Self::add`] checks
-    /// each record.
+    /// The topics to search: the named topic or else all readable ones, the system topics for delayed and uncommitted
+    /// messages (`WAITING_TOPICS`), and all retry and dead-letter topics. The last two kinds hold messages of many
+    /// topics, so their records are checked one by one later.
     fn topics(&self) -> Vec<String> {
         let mut others = self.broker.topics.names_where(|_| true);
         others.retain(|topic| {
@@ -131,8 +135,8 @@ impl Search<'_> {
         Ok(offsets)
     }
 
-    /// Searches the commit log. Returns the lowest log offset that the search has covered, since the cleaner may delete
-    /// files meanwhile.
+    /// Searches the commit log. Returns the log offset below which the archive must be searched: the log's start, or
+    /// the oldest record read if retention has deleted that one's file meanwhile.
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;
@@ -143,7 +147,7 @@ impl Search<'_> {
             }
             if let Some(record) = message_at(store, at).map_err(ReadError::into_store_error)? {
                 oldest = at;
-                self.add(record)?;
+                self.add_if_match(record)?;
             }
         }
         self.answer.is_cut |= candidates.len() > MAX_CANDIDATES;
@@ -177,7 +181,7 @@ impl Search<'_> {
             match archive.find_by_key_within(time_left, topic, query) {
                 Ok(records) => (records.into_iter().rev())
                     .filter_map(|record| MessageView::parse(record).ok())
-                    .try_for_each(|record| self.add(record))?,
+                    .try_for_each(|record| self.add_if_match(record))?,
                 Err(error) => unsearched.push(format!("{topic}: {error}")),
             }
         }
@@ -199,18 +203,19 @@ impl Search<'_> {
 
     /// Adds a candidate record to the answer, if it has the key, has not expired or been purged, and the caller may see
     /// it.
-    fn add(&mut self, record: MessageView) -> Result<(), Refusal> {
+    fn add_if_match(&mut self, record: MessageView) -> Result<(), Refusal> {
         if !has_key(&record, &self.query.key) || self.broker.log.is_gone(&record) {
             return Ok(());
         }
         let state = RecordState::of(self.broker, &record)?;
-        // A named topic must be the one in which the record is stored, or the one to which its message was sent.
+        // If the request names a topic, skip a record that is neither stored in that topic nor a copy of a message sent
+        // to it.
         let is_in_named_topic = self.topic == Some(record.topic());
         if !is_in_named_topic && self.topic.is_some_and(|topic| topic != state.topic) {
             return Ok(());
         }
-        // A retry or a dead letter shows that delivery to its group has failed.
-        if let Some((group, consumption)) = state.owner.zip(state.failure)
+        // A retry or a dead letter shows that delivery to its group (`owner`) has failed.
+        if let Some((group, consumption)) = state.failed_group.zip(state.state_after_failure)
             && self.rights.sees_group(group)
             && self.may_read(state.topic)
         {
@@ -221,25 +226,26 @@ impl Search<'_> {
             failure.stored_ms = record.store_timestamp();
             self.answer.failures.push(failure);
         }
-        // A record without a stage was superseded, like a retry that has been consumed. List it only if the request
-        // names the topic in which it is stored.
+        // The stage says where the message is now, such as in a queue or waiting on a timer. A record has none once the
+        // message has moved on, like a timer that has fired. List such a record only if the request names the topic in
+        // which it is stored.
         if let Some(stage) = state.stage.or(is_in_named_topic.then_some(Stage::Queued))
             && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
             && self
                 .rights
                 .allows(self.rights.on_message(AccessLevel::Read, &record))
         {
-            self.list(&record, &state, stage);
+            self.push_location(&record, &state, stage);
         }
         Ok(())
     }
 
     /// Appends a message to the answer, or sets `is_cut` if the answer is full.
-    fn list(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
+    fn push_location(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
         self.record_bytes += record.size();
         self.answer.is_cut |= self.remaining_capacity() == 0
             || self.record_bytes > MAX_RECORD_BYTES
-            || self.group_states >= MAX_GROUP_STATES;
+            || self.group_state_count >= MAX_GROUP_STATES;
         if self.answer.is_cut {
             return;
         }
@@ -249,10 +255,10 @@ impl Search<'_> {
         if stage == Stage::Queued {
             location.topic = record.topic().to_owned();
             location.groups = group_states(self.broker, record, self.rights);
-            self.group_states += location.groups.len();
+            self.group_state_count += location.groups.len();
         } else {
             location.topic = state.topic.to_owned();
-            location.owner = state.owner.map(str::to_owned);
+            location.owner = state.failed_group.map(str::to_owned);
         }
         location.set_record(record.clone());
         self.answer.messages.push(location);

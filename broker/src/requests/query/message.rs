@@ -35,10 +35,10 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         header.end_timestamp,
     );
     let mut found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
-    let older = archived(broker, &header, max, &found)?;
+    let older = search_archive(broker, &header, max, &found)?;
     found.records.splice(..0, older);
-    // Drop expired and purged messages. Check the rights on each record, since one of another topic may have the same
-    // hash.
+    // Drop expired and purged messages, and those that the client may not read: after a hash collision, a record may
+    // belong to another topic.
     found.records.retain(|record| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
             !broker.log.is_gone(&message)
@@ -57,11 +57,11 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     }
     Ok(success(request)
         .with_header(&answer_header)
-        .with_body(joined(&found.records)))
+        .with_body(concat_newest(&found.records)))
 }
 
 /// Searches the archive for older matches, up to a total of `max` with the `local` results.
-fn archived(
+fn search_archive(
     broker: &Broker,
     header: &QueryMessageRequest<'_>,
     max: usize,
@@ -72,14 +72,15 @@ fn archived(
             message.topic() == header.topic && message.unique_key() == Some(header.key)
         })
     };
-    // The key is a message id, and was found locally. Copies of one message are close in time, so searching the archive
-    // is not worth its cost.
+    // Skip the archive if the key is a message id that was found locally. Any further copies of that message were
+    // stored at about the same time, so an archive search is not worth its cost.
     if local.records.iter().any(has_id) {
         return Ok(Vec::new());
     }
     let max = max.min(usize::try_from(broker.config.get().store.max_msgs_num_batch).unwrap_or(0));
-    // Search below the log's start and below all local results. The cleaner may have deleted a file since the index was
-    // read, and its records must not be found twice.
+    // Search only the part of the log that the local query did not cover, so that no record is returned twice. That
+    // part normally ends at the log's start. But retention may have advanced the start since the local query, so also
+    // stay below every local result.
     let log_start = broker.store.log().min_offset().get();
     let end = local
         .physical_offsets
@@ -104,7 +105,7 @@ fn archived(
 }
 
 /// Concatenates the records, oldest first. If they exceed `MAX_ANSWER_BYTES`, keeps only the newest.
-fn joined(records: &[Bytes]) -> Bytes {
+fn concat_newest(records: &[Bytes]) -> Bytes {
     let mut bytes = 0;
     let kept = records.iter().rev().take_while(|record| {
         bytes += record.len();

@@ -1,6 +1,8 @@
-//! Determines the delivery state of a stored record, for message searches: whether it is delayed, uncommitted, queued,
-//! being retried or a dead letter, and whether each group has consumed it. This comes from the broker's own tables, so
-//! it also works for offline groups.
+//! Determines the delivery state of a stored record, for message searches. `Stage` says where the message is: delayed,
+//! uncommitted, queued, being retried or a dead letter. `Consumption` says what one consumer group has done with it.
+//! Both come from the broker's own tables, so they are also known for offline groups.
+//!
+//! One message can have several records, because it is copied whenever it moves to another topic or is retried.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +33,10 @@ pub(super) struct RecordState<'r> {
     pub(super) stage: Option<Stage>,
     pub(super) due_ms: Option<i64>,
     /// The group of a retry or a dead letter.
-    pub(super) owner: Option<&'r str>,
-    /// For a retry or a dead letter: the original message's state in the `owner` group. A newer copy supersedes it.
-    pub(super) failure: Option<Consumption>,
+    pub(super) failed_group: Option<&'r str>,
+    /// For a retry or a dead letter: the message's state in `failed_group`, as far as this record shows. If the message
+    /// has a newer record, that one's state counts instead.
+    pub(super) state_after_failure: Option<Consumption>,
 }
 
 impl<'r> RecordState<'r> {
@@ -46,23 +49,23 @@ impl<'r> RecordState<'r> {
             topic: target,
             stage: stage(broker, record),
             due_ms: due_ms(broker, record),
-            owner: name::group_of_retry_topic(target).or(name::group_of_dlq_topic(target)),
-            failure: None,
+            failed_group: name::group_of_retry_topic(target).or(name::group_of_dlq_topic(target)),
+            state_after_failure: None,
         };
-        let Some(group) = state.owner else {
+        let Some(group) = state.failed_group else {
             return Ok(state);
         };
         // The record is a retry or a dead letter. In an internal topic, it is still waiting for its backoff.
         let failure = if is_internal {
             Consumption::Retrying
         } else {
-            state_of_copy(broker, group, record)?
+            state_of_retry_or_dead_letter(broker, group, record)?
         };
         state.topic = record
             .properties()
             .get(property::RETRY_TOPIC)
             .unwrap_or(target);
-        state.failure = Some(failure);
+        state.state_after_failure = Some(failure);
         state.stage = state.stage.and(match failure {
             Consumption::Retrying => Some(Stage::Retry),
             Consumption::DeadLetter => Some(Stage::DeadLetter),
@@ -76,7 +79,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // A transaction check copies the half message to the end of its queue, so only an unchecked record is current.
+        // This topic holds uncommitted transactional messages. Each time the broker asks the producer for the outcome,
+        // it copies the record to the end of the queue. So only a record that it has not asked about yet is current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -102,7 +106,7 @@ fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
 
 /// The state that a record in a group's retry or dead-letter topic implies. A replayed dead letter counts as discarded
 /// here; its newer copy has the real state.
-fn state_of_copy(
+fn state_of_retry_or_dead_letter(
     broker: &Broker,
     group: &str,
     record: &MessageView,
@@ -150,7 +154,7 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
         .clients
         .subscription(group, record.topic())
         .unwrap_or_default();
-    // Only a filter server knows what an uploaded filter keeps.
+    // Ignore a filter that runs on a filter server (`class_filter_mode`): the broker cannot evaluate it.
     let filter = subscription
         .filter(|subscription| !subscription.data.class_filter_mode)
         .and_then(|subscription| subscription.filter.clone());
@@ -178,16 +182,16 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
         }
     };
     let tables = broker.log.tables();
-    // A group in receive (pop) mode tracks runs of unacknowledged messages. `delivered_ms` is 0 for a run that was
-    // never delivered.
-    let received = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
+    // A group that acknowledges single messages (POP) tracks its unacknowledged ones as runs of consecutive offsets;
+    // `delivered_ms` is 0 for a run that was never delivered. Its cursor is the first offset that it has not taken yet.
+    let pop_state = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
             Some(run) if run.delivered_ms > 0 => Consumption::InFlight,
             Some(_) => Consumption::Waiting,
             None => at_position(queue.cursor()),
         }
     });
-    // A group without a position in the queue has consumed nothing there.
+    // Any other group is judged by its consumer offset. Without one, it has consumed nothing in this queue.
     let position = || broker.positions.known_position(group, topic, queue_id);
-    received.unwrap_or_else(|| at_position(position().unwrap_or(0)))
+    pop_state.unwrap_or_else(|| at_position(position().unwrap_or(0)))
 }

@@ -20,7 +20,7 @@ pub(super) struct StoredSend {
     pub(super) id: RequestId,
     /// The ids and offsets of its messages.
     pub(super) receipt: Receipt,
-    /// What its acknowledgement waits for.
+    /// Which durability the acknowledgement requires. It also determines the final response code.
     pub(super) confirmation: Confirmation,
 }
 
@@ -65,6 +65,7 @@ pub(super) fn refusal_answer(config: &BrokerConfig, id: RequestId, refusal: &Ref
 
 /// Stored sends that are acknowledged together, so that they need one waiter on the log and wake their connection once.
 pub(super) struct PendingAcks {
+    /// Collects the answers, and sends them on the producer's connection.
     pub(super) deferred: DeferredAnswers,
     sends: Vec<StoredSend>,
     /// The offset up to which the commit log must be durable.
@@ -82,7 +83,7 @@ impl PendingAcks {
         }
     }
 
-    /// Adds a send. The caller must have counted it as in flight, with `DeferredAnswers::promise`.
+    /// Adds a send. The caller must already have registered its outstanding answer with `DeferredAnswers::promise`.
     #[inline]
     pub(super) fn push(&mut self, stored: StoredSend) {
         self.end_offset = stored.receipt.end.max(self.end_offset);
@@ -105,6 +106,8 @@ impl PendingAcks {
         self.answer_when_durable(&broker);
     }
 
+    /// Answers once the log is durable up to `end_offset`. If the wait for slaves times out and a failover could lose
+    /// the messages, the producer gets an error, so that it resends them.
     fn answer_when_durable(self, broker: &Arc<Broker>) {
         broker
             .log

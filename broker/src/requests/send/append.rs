@@ -1,7 +1,9 @@
 //! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its socket, so that
 //! they share one acquisition of the append lock and are answered together.
 //!
-//! To plan a send is to validate it, and to choose the topic, queue and properties with which it is stored.
+//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored. A send
+//! that must wait for a deduplication check is *parked*: it moves to a per-topic queue (`PendingQueues`), and a
+//! separate task finishes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +52,8 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
-    // The messages are dispatched to the consume queues after the answers are written.
-    collected.pending.any = true;
+    // Record that messages await dispatch to the consume queues, which happens after the answers are written.
+    collected.pending_dispatch.has_messages = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
 
@@ -59,11 +61,12 @@ pub(crate) async fn append_collected(
 
     batch.recycle();
     collected.requests = recycle_list(requests);
+    // End the last stage, answering, of the latency measurement.
     session.timer.stage();
 }
 
-/// Waits for the connection's parked sends (those that deduplication has deferred to their own tasks), and waits out a
-/// brief lack of slaves. Both are rare, so their futures are boxed to keep the task of every connection small.
+/// Waits for the connection's parked sends and, if the store refuses appends, briefly for slaves. Both are rare, so
+/// their futures are boxed to keep the task of every connection small.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
@@ -73,8 +76,9 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     }
 }
 
-/// With quick failover, any stall ends the master's short lease, and a new master has no slaves for a moment. The store refuses
-/// appends meanwhile. Sends wait for such a gap to end, but not through a long outage.
+/// Waits while the master refuses sends for lack of slaves, until `timings.hold` after that began. With `quickFailover`
+/// such gaps are usually brief: the master may write only under a short lease from its slaves, which any stall lets
+/// expire, and a newly elected master has no slaves for a moment.
 async fn wait_for_slaves(broker: &Broker) {
     let Some(since) = broker.slaves.refusing_sends_since() else {
         return;
@@ -97,7 +101,9 @@ fn plan_all<'b: 'q, 'q>(
     let broker = responder.broker;
     for request in requests {
         let planned = match request.message() {
-            Ok(message) if !quotas.admits(request, &message.header, responder.answers) => continue,
+            Ok(message) if !quotas.admit_or_refuse(request, &message.header, responder.answers) => {
+                continue;
+            }
             Ok(message) => batch.plan(message),
             // On a slave, "not master" takes precedence over a malformed header.
             Err(error) => batch.check_master().and(Err(error.into())),
@@ -106,7 +112,7 @@ fn plan_all<'b: 'q, 'q>(
             quotas.charge(plan);
         }
         match planned {
-            Ok(plan) if plan.is_dead_letter => match find_dead_letter(broker, &plan) {
+            Ok(plan) if plan.is_dead_letter => match find_existing_dead_letter(broker, &plan) {
                 Ok(Some(existing)) => batch.push_already_stored(request, plan, existing),
                 Ok(None) => batch.push(request, plan),
                 Err(refusal) => responder.refuse_or_forward(request, &refusal),
@@ -122,9 +128,13 @@ fn plan_all<'b: 'q, 'q>(
     quotas.finish();
 }
 
-/// Returns the location of the dead letter that this send would create, if it is stored already.
+/// Returns the location of the dead letter that this send would create, if it is stored already. That happens when a
+/// consumer believes that its send-back has failed, and sends a copy of the message to the retry topic.
 #[cold]
-fn find_dead_letter(broker: &Broker, plan: &Plan<'_>) -> Result<Option<AppendResult>, Refusal> {
+fn find_existing_dead_letter(
+    broker: &Broker,
+    plan: &Plan<'_>,
+) -> Result<Option<AppendResult>, Refusal> {
     let Some(group) = group_of_retry_topic(plan.header.topic) else {
         return Ok(None);
     };

@@ -1,5 +1,6 @@
-//! Sends of one connection that are appended to the commit log together. Each send is planned (validated and given its queue) and
-//! pushed; then the batch is stored, and yields a result for each send. One send may hold several messages.
+//! A `Batch` holds the sends of one connection that are appended to the commit log together. Each send is *planned*
+//! (validated and assigned to a queue) and added as a `Planned` pair of request and plan. Then the batch is stored, and
+//! yields a result for each send. One send may hold several messages.
 //!
 //! A batch takes its buffers from the connection and returns them, so that an ordinary send allocates nothing.
 
@@ -33,6 +34,7 @@ pub(super) struct Batch<'b> {
     plans: Vec<Planned<'b>>,
     /// The encoded properties of all plans.
     scratch: Vec<u8>,
+    /// Sends whose message is already in the log, each with its position there.
     already_stored: Vec<(Planned<'b>, AppendResult)>,
     /// Once the batch is stored: an outcome for each message, in the order of `plans`.
     outcomes: Vec<AppendOutcome>,
@@ -101,6 +103,7 @@ impl<'b> Batch<'b> {
             self.planner.messages(plan, &self.scratch, &mut messages);
         }
         timer.messages(messages.len());
+        // Each `stage` call ends a latency stage: here parsing, and below appending.
         timer.stage();
         self.skipped = sends
             .append_planned(&self.plans, &messages, &mut self.outcomes)
@@ -152,8 +155,10 @@ impl<'b> Batch<'b> {
     }
 }
 
-/// Returns an empty list that reuses the allocation of `list`, unless that is too large to keep. `B` is `A` with any lifetime, so
-/// `collect` works in place.
+/// Returns an empty list that reuses the allocation of `list`, unless that is too large to keep.
+///
+/// `A` and `B` must be the same type except for lifetimes. They then have the same layout, so `collect` reuses the
+/// allocation. This lets a list of borrowed items outlive the borrow.
 pub(super) fn recycle_list<A, B>(mut list: Vec<A>) -> Vec<B> {
     if list.capacity() > MAX_REUSED_ITEMS {
         return Vec::new();

@@ -10,7 +10,7 @@ use crate::base::{Refusal, spawn};
 use crate::config::BrokerConfig;
 use crate::log::DurabilityWait;
 use crate::produce::{Plan, SendMessage};
-use crate::requests::context::{PendingQueues, SendRequest, StoreBuffers, admit};
+use crate::requests::context::{PendingQueues, SendRequest, StoreBuffers, reserve_request_bytes};
 use crate::services::Broker;
 use crate::statistics::ReadTimer;
 
@@ -31,7 +31,12 @@ pub(super) fn park(
     let admitted = request
         .to_command()
         .ok_or_else(|| Refusal::error("the send cannot be kept waiting: try again"))
-        .and_then(|command| Ok((admit(broker, &command)?, SendRequest::Parsed(command))));
+        .and_then(|command| {
+            Ok((
+                reserve_request_bytes(broker, &command)?,
+                SendRequest::Parsed(command),
+            ))
+        });
     let (admission, request) = match admitted {
         Ok(admitted) => admitted,
         Err(refusal) => return answers.answer(id, refusal.to_answer(id)),

@@ -1,7 +1,9 @@
 //! Applies the rate limits of topics and accounts to the sends that arrive in one read from a socket.
 //!
-//! A refusal interrupts a producer's sends to a queue. To keep their order, the sends that were pipelined behind the refused one
-//! (`FLAG_FOLLOWS`) are refused too, until the producer starts again from it (`FLAG_RESUMES`).
+//! A producer may pipeline sends to a queue. If one is refused and later ones were accepted, its messages would be
+//! stored out of order. So a refusal marks the queue as "interrupted" for that producer. Sends that were pipelined
+//! behind the refused one (they carry `FLAG_FOLLOWS`) are then refused too, until the producer resends from the refused
+//! message (with `FLAG_RESUMES`).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -25,7 +27,8 @@ use crate::services::Broker;
 /// A refusal is sent after this time, which slows down a producer that tries again at once. The connection is served meanwhile,
 /// because it carries other topics too.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
-/// Maximum number of interrupted queues that a connection tracks. RocketMQ's producers never resume, so a full table is cleared.
+/// Maximum number of interrupted queues that a connection tracks. RocketMQ's producers never send `FLAG_RESUMES`, so
+/// their entries are never removed. The table is therefore cleared when it is full.
 const MAX_INTERRUPTED_QUEUES: usize = 4096;
 
 pub(super) struct QuotaCheck<'c> {
@@ -33,8 +36,8 @@ pub(super) struct QuotaCheck<'c> {
     /// The last refusal for each interrupted queue, by the hash of producer group, topic and queue id.
     interrupted: &'c mut HashMap<u64, Exceeded>,
     /// The topic and account of the last send. The next one is likely to have the same.
-    last: Option<(&'c str, Option<&'c str>)>,
-    /// The quotas of that send.
+    last_topic_and_account: Option<(&'c str, Option<&'c str>)>,
+    /// The cached quotas of that topic and account. `None` if they have none.
     quotas: Option<SendQuotas>,
     refusals: Option<DeferredAnswers>,
 }
@@ -44,15 +47,15 @@ impl<'c> QuotaCheck<'c> {
         Self {
             broker,
             interrupted,
-            last: None,
+            last_topic_and_account: None,
             quotas: None,
             refusals: None,
         }
     }
 
-    /// Returns whether the send may go on. Otherwise [`QuotaCheck::finish`] answers it.
+    /// Returns whether the send may proceed. If not, queues a refusal, which [`QuotaCheck::finish`] sends.
     #[inline]
-    pub(super) fn admits(
+    pub(super) fn admit_or_refuse(
         &mut self,
         request: &'c SendRequest,
         header: &SendMessageRequest<'c>,
@@ -63,11 +66,11 @@ impl<'c> QuotaCheck<'c> {
             .access
             .as_ref()
             .and_then(|control| match request {
-                SendRequest::Usual(send) => send.access_key(),
+                SendRequest::FastPath(send) => send.access_key(),
                 SendRequest::Parsed(command) => account_of(control, command),
             });
-        if self.last != Some((header.topic, account)) {
-            self.last = Some((header.topic, account));
+        if self.last_topic_and_account != Some((header.topic, account)) {
+            self.last_topic_and_account = Some((header.topic, account));
             self.quotas = self.broker.quotas.of_sends(header.topic, account);
         }
         if self.quotas.is_none() && self.interrupted.is_empty() {
@@ -114,7 +117,7 @@ impl<'c> QuotaCheck<'c> {
         Ok(())
     }
 
-    /// Counts the send that was admitted last, once it is known to be valid.
+    /// Charges the last admitted send to its quotas. `plan` is that send after validation.
     #[inline]
     pub(super) fn charge(&self, plan: &Plan<'_>) {
         if let Some(quotas) = &self.quotas {
@@ -158,6 +161,7 @@ pub(super) fn limit_reply(
 
 /// The account that pays for a send which has passed access control.
 fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c str> {
+    // The proxy has made this request for a gRPC SDK client, whose account pays.
     if command.ext.contains(SDK_PEER) {
         return command.header::<SdkCaller<'_>>().ok()?.access_key;
     }

@@ -1,5 +1,7 @@
-//! The reply of a request-reply call: codes 324 and 325 (`ReplyMessageProcessor` of RocketMQ 4.9.8). It is sent to the
-//! requesting client (code 326) and, with `storeReplyMessageEnable`, stored in the reply topic.
+//! Handles the reply in request-reply messaging (`ReplyMessageProcessor` of RocketMQ 4.9.8). The *requester* has sent a
+//! message and waits. A consumer sends its *reply* to this broker (code 324 or 325), which pushes it to the requester
+//! (code 326) and, with `storeReplyMessageEnable`, stores it in the reply topic. The *answer* is the broker's response
+//! to that consumer.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use crate::produce::rewrite;
 use crate::services::Broker;
 use crate::waiting::refuse_timer;
 
-use super::super::context::{RequestContext, admit};
+use super::super::context::{RequestContext, reserve_request_bytes};
 use super::quota::{REFUSAL_DELAY, limit_reply};
 
 /// Message id of a reply that was pushed and not stored.
@@ -29,12 +31,15 @@ const NOT_STORED: &str = "0";
 pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Result<(), Refusal> {
     let broker = cx.broker.clone();
     let peer = cx.connection().peer();
-    let admission = admit(&broker, &command)?;
+    let admission = reserve_request_bytes(&broker, &command)?;
     let responder = cx.answers.later(command.id());
-    // The reply waits for a client. Copy its body, so that it does not keep the connection's read buffer alive.
+    // The push may wait long for the requester. Copy the body, so that it does not keep the connection's whole read
+    // buffer alive meanwhile.
     command.body = Bytes::copy_from_slice(&command.body);
     spawn(async move {
         let _admission = admission;
+        // Capture the flush and replication requirements now, in case the broker's role changes before the reply is
+        // stored.
         let durability = broker.log.capture_durability();
         let config = broker.config.to_arc();
         let region = Some(config.broker.region_id.as_str());
@@ -131,20 +136,23 @@ impl Reply<'_> {
             )
         })?;
         let clients = &self.broker.clients;
-        let producer = clients
+        let heartbeat_connection = clients
             .producer_client(client)
             .filter(|connection| !connection.is_closed());
-        let requester = clients.requester_connection(client);
-        // With access control, prefer the connection that sent the request, which needed a right. A heartbeat can claim any client id.
+        let request_connection = clients.requester_connection(client);
+        // Two connections may claim the client id: the one that sent a producer heartbeat, and the one that sent the
+        // request message. With access control, prefer the latter: sending required permission, while any client can
+        // put any id in a heartbeat.
         let connection = if self.broker.access.is_some() {
-            requester.or(producer)
+            request_connection.or(heartbeat_connection)
         } else {
-            producer.or(requester)
+            heartbeat_connection.or(request_connection)
         };
         let connection = connection
             .ok_or_else(|| format!("push reply message fail, channel of <{client}> not found."))?;
         let now_ms = self.now_ms.to_string();
-        let pushed = with_properties(properties, &[(property::PUSH_REPLY_TIME, &now_ms)]);
+        let pushed_properties =
+            with_properties(properties, &[(property::PUSH_REPLY_TIME, &now_ms)]);
         let header = &self.header;
         let born_host = self.peer.to_string();
         let store_host = self.broker.identity.store_host.to_string();
@@ -157,7 +165,7 @@ impl Reply<'_> {
             sys_flag: header.sys_flag,
             born_timestamp: header.born_timestamp,
             flag: header.flag,
-            properties: Some(pushed.as_str()),
+            properties: Some(pushed_properties.as_str()),
             reconsume_times: header.reconsume_times,
             unit_mode: header.unit_mode,
             born_host: &born_host,

@@ -1,5 +1,9 @@
-//! Decides how each send of a connection is answered: at once, when its messages are durable, by the master to which it is forwarded,
-//! or by a task of its own in which it is parked until it can be stored.
+//! Decides how each send of a connection is answered. A send is either
+//!
+//! - answered at once;
+//! - answered after a wait, for durability (flush and replication) or for a topic that the send has created;
+//! - forwarded to the master, if this broker is not the master; or
+//! - *parked*: moved to a task of its own until it can be stored.
 
 use std::sync::Arc;
 
@@ -29,15 +33,18 @@ pub(super) struct SendResponder<'r, 'a> {
 }
 
 impl SendResponder<'_, '_> {
-    /// Responds to each send of a stored batch. `durability` says whether answers wait for the flush and for slaves.
+    /// Responds to each send of a batch that has been appended. `durability` says whether answers wait for the flush
+    /// and for slaves.
     pub(super) fn respond(&mut self, batch: &Batch<'_>, durability: DurabilityWait) {
         let mut awaiting_durability: Option<PendingAcks> = None;
         let mut awaiting_topic: Option<PendingAcks> = None;
         for ((request, plan), result) in batch.results(durability) {
+            // Attributes the next answer to this request code in the latency metrics.
             self.answers.answers_to(request.code());
             let stored = match result {
                 Ok(stored) => stored,
-                // The topic's deduplication window is still being loaded.
+                // The broker is still reading the topic's recent messages from the log, and cannot check for duplicates
+                // yet.
                 Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
                     self.park(request, plan);
                     continue;
@@ -59,6 +66,7 @@ impl SendResponder<'_, '_> {
             };
             let pending = pending
                 .get_or_insert_with(|| PendingAcks::new(self.answers.deferred(), durability));
+            // Count the request as in flight, so that a shutdown keeps the connection open for its answer.
             pending.deferred.promise(stored.id);
             pending.push(stored);
         }

@@ -1,9 +1,13 @@
-//! Routes changes of users and policies to the master. Admin tools send the same change to each member of a broker set
-//! (a master and its slaves), so a slave forwards it, and repeats must be harmless. The master writes the change to its
-//! own users, or to the catalog (the cluster-wide metadata) if it follows one.
+//! Handles requests that change users and their access policies (RocketMQ's ACL 2.0).
 //!
-//! The forwarding request (code 31051) has the client's whole frame as its body. The master authorises that client
-//! against its own users, since the slave's may be outdated.
+//! Only the master of a broker set (a master and its slaves) makes such a change. It writes to the catalog, the
+//! cluster-wide metadata on the name servers, if the cluster has one, and otherwise to its own user table.
+//!
+//! Admin tools send the same request to each member of the set. A slave forwards it to the master, which therefore
+//! sees *repeats* of one request; these must be harmless.
+//!
+//! The forwarding request, or *envelope* (code 31051), has the client's whole frame as its body. The master authorises
+//! that client against its own users, since the slave's may be outdated.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,21 +28,22 @@ use crate::requests::access;
 use crate::requests::context::{Handled, PendingResponse, RequestContext, success};
 use crate::services::Broker;
 
-use super::control;
+use super::access_control;
 use super::edit::Edit;
 
-/// Field of the answer to 31051: the revision of the users that has the change. A master without users leaves it out.
-const REVISION: &str = "usersRevision";
+/// Field of the master's answer to an envelope: the revision of the user table that includes the change. Absent if the
+/// master has ACL 2.0 off.
+const REVISION_FIELD: &str = "usersRevision";
 /// How long the master may take. It waits for its disk and its slaves.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the change may then take to reach this slave.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handles the requests that create, update, delete or copy users and policies.
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
-        return cx.await_peer(Peer::Slaves, command, move |broker, request| {
+        return cx.run_awaiting_peer(Peer::Slaves, command, move |broker, request| {
             let change = ClientChange {
                 broker,
                 request,
@@ -53,7 +58,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
             request,
             address,
         };
-        change.write(request, |_| ())
+        change.apply_as_master(request, |_| ())
     })
 }
 
@@ -74,12 +79,12 @@ pub(crate) fn change_for_slave(
             "clientAddr must be an IP address, and the body a frame",
         ));
     };
-    // This master has ACL 2.0 off. An answer without `REVISION` makes the slave apply the change itself.
+    // If this master has ACL 2.0 off, answer without `REVISION_FIELD`. The slave then applies the change itself.
     let Some(users) = broker.replication.users.clone() else {
         return Ok(success(envelope).into());
     };
     // Only an admin is trusted to report the client's address.
-    if !control(broker)?.is_signed_by_admin(envelope) {
+    if !access_control(broker)?.is_signed_by_admin(envelope) {
         return Err(UserError::from("only a Super user may forward a change".to_owned()).into());
     }
     let change = ClientChange {
@@ -87,23 +92,25 @@ pub(crate) fn change_for_slave(
         request,
         address,
     };
-    change.write(envelope, move |answer| {
+    change.apply_as_master(envelope, move |answer| {
         let revision = may_block(|| users.snapshot()).revision;
-        answer.ext.push(REVISION, &revision.to_string());
+        answer.ext.push(REVISION_FIELD, &revision.to_string());
     })
 }
 
-/// Whether a request may repeat a change that has already been applied. It then goes to [`change`] even if access
-/// control refuses it, and is checked again there. A tool that has changed its own password still signs with the old
-/// password at the next member.
+/// Whether a request may be a repeat of a change that has already been applied.
+///
+/// A change can lock out its own sender: a tool that has changed its password at one member still signs with the old
+/// password at the next. A possible repeat is therefore passed to [`change`] even if access control refuses it, and is
+/// checked again there.
 pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     let users = broker.replication.users.as_ref();
-    users.is_some_and(|users| hash_of(request).is_some_and(|hash| users.was_changed_by(hash)))
+    users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
 /// A hash by which a repeated request is recognised. `None` for a request that tools do not send to each member, or
 /// that cannot revoke a right.
-fn hash_of(request: &Command) -> Option<RequestHash> {
+fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
         request::AUTH_UPDATE_USER
@@ -130,16 +137,16 @@ struct ClientChange<'a> {
 
 impl ClientChange<'_> {
     /// Applies the change on a master, and answers `outer_request`: the client's request or the slave's envelope.
-    /// `complete` adds to the answer after the change.
-    fn write(
+    /// `finish_answer` may add fields to the answer once the change is made.
+    fn apply_as_master(
         &self,
         outer_request: &Command,
-        complete: impl FnOnce(&mut Command) + Send + 'static,
+        finish_answer: impl FnOnce(&mut Command) + Send + 'static,
     ) -> Result<PendingResponse, Refusal> {
         let mut answer = success(outer_request);
         if !self.broker.catalog.is_enabled() {
-            let pending = self.apply_as_master(&mut answer)?;
-            complete(&mut answer);
+            let pending = self.apply_to_local_users(&mut answer)?;
+            finish_answer(&mut answer);
             return Ok(PendingResponse::after(pending, answer));
         }
         let (broker, request, address) = (self.broker.clone(), self.request.clone(), self.address);
@@ -150,19 +157,19 @@ impl ClientChange<'_> {
                 address,
             };
             let pending = change.apply_in_catalog(&mut answer).await?;
-            complete(&mut answer);
+            finish_answer(&mut answer);
             Ok(PendingResponse::after(pending, answer))
         }))
     }
 
     /// Changes this master's own users. A request with the hash of the last change is not applied again.
-    fn apply_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
-        let edit = self.edit()?;
+    fn apply_to_local_users(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
+        let edit = self.prepare_edit()?;
         // Repeats are expected only if the set has other members.
-        let hash = hash_of(self.request).filter(|_| edit.allows_repeat);
+        let hash = repeat_hash(self.request).filter(|_| edit.allows_repeat);
         self.broker
             .replication
-            .change_users(hash, |users| self.apply(&edit, users, answer))
+            .change_users(hash, |users| self.authorize_and_apply(&edit, users, answer))
     }
 
     /// Changes the users in the catalog.
@@ -177,13 +184,15 @@ impl ClientChange<'_> {
             .users
             .as_ref()
             .ok_or_else(UserError::switched_off)?;
-        let hash = hash_of(self.request);
-        // The name servers make the change durable. This wait is only for the connected slaves to apply it.
+        let hash = repeat_hash(self.request);
+        // The name servers make the change durable, so no slave is required. The `PendingChange` returned below only
+        // delays the answer until the slaves that are connected have the change.
         let durability = log.capture_durability().allow_without_slave();
         // The closure returns whether it has applied the request.
-        let changed = catalog.change_users(|users, member_accounts| {
-            // Skip a repeat only if its sender has lost access. Any other repeat is applied, since another set may have
-            // undone the first request.
+        let changed = catalog.change_users(|users, broker_accounts| {
+            // A repeat whose sender no longer has access succeeds without being applied: the first request may have
+            // revoked that access. Any other repeat is applied again, because a change made through another broker set
+            // may have undone the first request.
             if local_users.is_repeat(hash)
                 && access::check(self.broker, self.address, self.request).is_err()
             {
@@ -191,10 +200,10 @@ impl ClientChange<'_> {
             }
             let edit = Edit {
                 allows_repeat: true,
-                member_accounts,
-                ..self.edit()?
+                broker_accounts,
+                ..self.prepare_edit()?
             };
-            self.apply(&edit, users, answer)?;
+            self.authorize_and_apply(&edit, users, answer)?;
             // Record the hash before the change takes effect, since a repeat's signature may be refused from then on.
             local_users.begin_change(hash);
             Ok(true)
@@ -205,16 +214,16 @@ impl ClientChange<'_> {
         Ok(durability.for_change_ending_at(log.end()))
     }
 
-    fn edit(&self) -> Result<Edit<'_>, UserError> {
+    fn prepare_edit(&self) -> Result<Edit<'_>, UserError> {
         Ok(Edit {
-            control: control(self.broker)?,
+            control: access_control(self.broker)?,
             request: self.request,
             allows_repeat: self.broker.replication.has_other_members(),
-            member_accounts: self.broker.replication.member_accounts(),
+            broker_accounts: self.broker.replication.member_accounts(),
         })
     }
 
-    fn apply(
+    fn authorize_and_apply(
         &self,
         edit: &Edit<'_>,
         users: &mut Users,
@@ -227,25 +236,28 @@ impl ClientChange<'_> {
 
     /// Forwards the change to the master, and waits until it has been replicated to this slave.
     async fn apply_as_slave(self) -> Handled {
-        let ha = &self.broker.replication;
-        let users = ha.users.as_ref().ok_or_else(UserError::switched_off)?;
+        let replication = &self.broker.replication;
+        let users = replication
+            .users
+            .as_ref()
+            .ok_or_else(UserError::switched_off)?;
         let mut answer = success(self.request);
         let master_answer = self.forward().await?;
         let Some(revision) = master_answer
             .ext
-            .get(REVISION)
+            .get(REVISION_FIELD)
             .and_then(|text| text.parse().ok())
         else {
             // The master runs an earlier release, or has ACL 2.0 off. It replicates no users, so change them locally.
-            let edit = self.edit()?;
+            let edit = self.prepare_edit()?;
             may_block(|| {
-                ha.change_local_users(hash_of(self.request), |users| {
-                    self.apply(&edit, users, &mut answer)
+                replication.change_local_users(repeat_hash(self.request), |users| {
+                    self.authorize_and_apply(&edit, users, &mut answer)
                 })
             })?;
             return Ok(answer);
         };
-        let arrival = tokio::time::timeout(ARRIVAL_TIMEOUT, users.wait_for_revision(revision));
+        let arrival = tokio::time::timeout(REPLICATION_TIMEOUT, users.wait_for_revision(revision));
         match self.broker.stopping.run_until_cancelled(arrival).await {
             Some(Ok(())) => Ok(answer.with_body(master_answer.body)),
             _ => Err(Refusal::unavailable(
@@ -292,7 +304,8 @@ impl ClientChange<'_> {
             ))
         })?;
         match answer.code {
-            // An earlier release does not know the code. The caller then finds no `REVISION` in the answer.
+            // An earlier release does not know the request code. The caller then finds no `REVISION_FIELD` in the
+            // answer.
             response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
             code => Err(Refusal {
                 code,

@@ -1,4 +1,5 @@
-//! Applies one ACL 2.0 admin request to a table of users and policies. The caller persists and replicates the result.
+//! Applies one admin request of ACL 2.0, RocketMQ 5's access control, to a table of users and policies. The caller
+//! persists and replicates the result. A `Super` user is an administrator.
 
 use minimq_common::acl::AccessControl;
 use minimq_common::acl::internal::{UserError, Users};
@@ -14,27 +15,31 @@ use crate::base::Refusal;
 pub(super) struct Edit<'a> {
     pub(super) control: &'a AccessControl,
     pub(super) request: &'a Command,
-    /// Whether a request succeeds if its result already holds. Needed because tools send each change to the master and
-    /// to every slave.
+    /// Whether creating an identical user, or deleting an absent ACL, succeeds. Tools send each change to the master
+    /// and to every slave, so the same request can arrive several times.
     pub(super) allows_repeat: bool,
     /// The accounts with which the master and its slaves sign their own requests.
-    pub(super) member_accounts: Vec<String>,
+    pub(super) broker_accounts: Vec<String>,
 }
 
 impl Edit<'_> {
     /// Returns the body of the answer.
     pub(super) fn apply(&self, users: &mut Users) -> Result<Vec<u8>, Refusal> {
-        let by_super = self.control.is_signed_by_admin(self.request);
+        let is_signed_by_admin = self.control.is_signed_by_admin(self.request);
         match self.request.code {
-            request::AUTH_CREATE_USER => self.create(users, by_super)?,
+            request::AUTH_CREATE_USER => self.create(users, is_signed_by_admin)?,
             request::AUTH_UPDATE_USER => {
-                let user = self.user()?;
-                self.change_login(users, &user.username, |users| users.update(&user, by_super))?;
+                let user = self.parse_user()?;
+                self.change_unless_broker_account(users, &user.username, |users| {
+                    users.update(&user, is_signed_by_admin)
+                })?;
             }
             request::AUTH_DELETE_USER => {
                 let name = username(self.request)?;
                 self.refuse_plain_account(name)?;
-                self.change_login(users, name, |users| users.delete(name, by_super))?;
+                self.change_unless_broker_account(users, name, |users| {
+                    users.delete(name, is_signed_by_admin)
+                })?;
             }
             request::AUTH_CREATE_ACL | request::AUTH_UPDATE_ACL => self.merge_acl(users)?,
             request::AUTH_DELETE_ACL => self.delete_acl(users)?,
@@ -45,7 +50,9 @@ impl Edit<'_> {
                         if !users.contains(&user.username) {
                             self.refuse_plain_account(&user.username)?;
                         }
-                        self.change_login(users, &user.username, |users| users.put(user, by_super))
+                        self.change_unless_broker_account(users, &user.username, |users| {
+                            users.put(user, is_signed_by_admin)
+                        })
                     },
                 );
             }
@@ -61,28 +68,28 @@ impl Edit<'_> {
         Ok(Vec::new())
     }
 
-    fn create(&self, users: &mut Users, by_super: bool) -> Result<(), Refusal> {
-        let user = self.user()?;
+    fn create(&self, users: &mut Users, is_signed_by_admin: bool) -> Result<(), Refusal> {
+        let user = self.parse_user()?;
         self.refuse_plain_account(&user.username)?;
         // Detect a repeat: create the user in an empty table, and compare the result with the existing user.
         let mut only_new_user = Users::default();
-        let is_done = only_new_user.create(&user, by_super).is_ok()
+        let already_exists = only_new_user.create(&user, is_signed_by_admin).is_ok()
             && only_new_user.has_same_login(users, &user.username);
-        if !(is_done && self.allows_repeat) {
-            users.create(&user, by_super)?;
+        if !(already_exists && self.allows_repeat) {
+            users.create(&user, is_signed_by_admin)?;
         }
         Ok(())
     }
 
-    /// Changes one user, but refuses to alter the login with which brokers sign. It is an error because RocketMQ's
-    /// tools would not show a warning.
-    fn change_login(
+    /// Applies `change` to the user `name`, but refuses to alter or delete an account with which brokers sign, since
+    /// that would stop replication. A warning would not be enough, because RocketMQ's tools do not show warnings.
+    fn change_unless_broker_account(
         &self,
         users: &mut Users,
         name: &str,
         change: impl FnOnce(&mut Users) -> Result<(), UserError>,
     ) -> Result<(), UserError> {
-        if !self.member_accounts.iter().any(|account| account == name) {
+        if !self.broker_accounts.iter().any(|account| account == name) {
             return change(users);
         }
         // Try the change on a copy. For a broker's account, only a change without effect succeeds.
@@ -109,8 +116,8 @@ impl Edit<'_> {
     fn delete_acl(&self, users: &mut Users) -> Result<(), Refusal> {
         let header: AclRequest<'_> = self.request.header()?;
         let subject = header.subject.unwrap_or_default();
-        let is_done = users.acl(subject)?.is_none();
-        if !(is_done && self.allows_repeat) {
+        let already_deleted = users.acl(subject)?.is_none();
+        if !(already_deleted && self.allows_repeat) {
             users.delete_acl(subject, header.policy_type, header.resource)?;
         }
         Ok(())
@@ -133,7 +140,7 @@ impl Edit<'_> {
         Ok(refused.to_wire())
     }
 
-    fn user(&self) -> Result<UserInfo, Refusal> {
+    fn parse_user(&self) -> Result<UserInfo, Refusal> {
         let mut user = if self.request.body.is_empty() {
             UserInfo::default()
         } else {

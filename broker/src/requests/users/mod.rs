@@ -23,7 +23,7 @@ use super::context::{Handled, success};
 pub(super) use change::{change, change_for_slave, may_be_repeat};
 use edit::username;
 
-fn control(broker: &Broker) -> Result<&AccessControl, UserError> {
+fn access_control(broker: &Broker) -> Result<&AccessControl, UserError> {
     broker.access.as_deref().ok_or_else(UserError::switched_off)
 }
 
@@ -35,20 +35,21 @@ fn json_answer(request: &Command, body: Option<impl ToJson>) -> Command {
 
 /// Returns one user (code 3004).
 pub(super) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let user = control(broker)?.users()?.get(username(request)?)?;
+    let user = access_control(broker)?.users()?.get(username(request)?)?;
     Ok(json_answer(request, user))
 }
 
-/// Lists users (code 3005). A Super user may ask for their passwords too.
+/// Lists users (code 3005). A Super user (an administrator) may ask for their passwords too.
 pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let control = control(broker)?;
+    let control = access_control(broker)?;
     let header: ListUsersRequest<'_> = request.header()?;
     let with_passwords = header.reveal == Some(REVEAL_PASSWORDS);
     if with_passwords && !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
-    // A broker that lacks the current users may still accept an initial password that has since been changed. That
-    // password must not reveal the brokers' own.
+    // Refuse to reveal passwords while this broker lacks the current users. It may then still accept an initial
+    // password that has since been changed, and whoever knows that one must not learn the password with which brokers
+    // sign their own requests.
     if with_passwords && let Some(reason) = broker.replication.missing_users_problem() {
         return Err(UserError::from(reason).into());
     }
@@ -61,7 +62,7 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Returns the policies of one subject (code 3009).
 pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: AclRequest<'_> = request.header()?;
-    let acl = control(broker)?
+    let acl = access_control(broker)?
         .users()?
         .acl(header.subject.unwrap_or_default())?;
     Ok(json_answer(request, acl))
@@ -70,7 +71,7 @@ pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
 /// Lists policies, filtered by subject and resource (code 3010).
 pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ListAclsRequest<'_> = request.header()?;
-    let acls = control(broker)?.users()?.acls(
+    let acls = access_control(broker)?.users()?.acls(
         header.subject_filter.unwrap_or_default(),
         header.resource_filter.unwrap_or_default(),
     );
