@@ -1,6 +1,7 @@
 //! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute), by
-//! raising the topic's low watermark, below which messages are hidden. Only a master does this; its slaves follow
-//! through the replicated journal.
+//! raising the topic's low watermark, below which messages are hidden. The messages may be on the local disk or in the
+//! archive (tiered storage). Only a master does this. It writes each new watermark to the journal, the metadata records
+//! in the commit log, from which its slaves apply it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl Tier {
     }
 }
 
-/// The last pass over the topics of a tier.
+/// The result of one round of expiry over the topics of a tier.
 #[derive(Clone, Default)]
 pub(crate) struct Round {
     at_ms: i64,
@@ -104,7 +105,8 @@ impl Retention {
         self.log.expiry_clock.suspension_reason().or_else(failure)
     }
 
-    /// The topics that have a `reserve.time`, each with its effective retention in hours.
+    /// The topics that have a `reserve.time`, each with its retention in hours: the attribute, or the retention
+    /// recorded for its archived messages if that is longer.
     pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
         self.topics
             .entries()
@@ -130,9 +132,10 @@ impl Retention {
     }
 
     /// Whether this store was restored from a backup. Retention times may have been raised since the backup, so
-    /// archived topics do not expire until an operator adopts the archive.
+    /// archived topics do not expire until an operator runs `mqadmin archive adopt`.
     fn is_restored(&self) -> bool {
-        // Check the flag file first: it is removed once the journal has recorded the restore.
+        // A restore leaves a flag file, which is removed once the journal has recorded the restore. Checking in that
+        // same order cannot miss both.
         self.log
             .config()
             .store
@@ -147,13 +150,15 @@ impl Retention {
                 .is_some_and(|owner| owner.ownership == Ownership::Restored)
     }
 
-    /// Runs one expiry pass over the topics of a tier. Blocks on the disk or the archive.
+    /// Runs one round of expiry over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // A master that still hides unconfirmed messages would search incomplete queues.
+        // Skip the round if metadata cannot be written, or if this master's queues still lack messages from before its
+        // start, so that the search for the cutoff would be unreliable.
         if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }
-        // Wait until this broker has caught up with the cluster's catalog, which may have longer retention times.
+        // Skip the round until this broker has applied the latest cluster-wide settings, which may have longer
+        // retention times.
         if !self.log.catch_up.is_current() {
             return;
         }
@@ -181,7 +186,7 @@ impl Retention {
                 return;
             }
             let cutoff_ms = oldest_kept_ms(&ages, hours);
-            // Skip the topic until its cutoff enters another period, by the passing of time or a changed retention.
+            // Skip the topic if its cutoff is still in the same minute (for the archive, hour) as at its last expiry.
             if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
                 && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {
@@ -206,7 +211,7 @@ impl Retention {
         if let (None, Some(failure)) = (&last.failure, &round.failure) {
             tracing::error!("{failure}");
         }
-        // This only frees memory, and the next round tries again.
+        // Ignore a failure: the cleanup only frees memory, and the next round repeats it.
         let _ = self.forget_deleted_topics();
         self.rounds.lock().insert(tier, round);
     }

@@ -1,6 +1,7 @@
 //! Per-topic retention. All topics share the commit log, so a topic's messages are removed by raising its low
-//! watermark, below which readers see nothing. That happens when messages are older than the topic's `reserve.time`,
-//! and when an operator purges them.
+//! watermark, below which readers see nothing. That happens when messages are older than the topic's `reserve.time`
+//! (expiry), and when an operator purges them. A watermark is a log offset with each queue's first visible offset, and
+//! is written to the journal, the broker's metadata log.
 //!
 //! | module | what |
 //! |---|---|
@@ -35,11 +36,13 @@ pub(crate) struct Retention {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) stopping: CancellationToken,
+    /// The last round of expiry, for local messages and for those in the archive (tiered storage).
     pub(crate) rounds: Mutex<BTreeMap<Tier, expiry::Round>>,
 }
 
 impl Retention {
-    /// Removes a topic's messages, or those that were stored before a time. Returns their number. May wait for the archive.
+    /// Removes all of a topic's messages, or those stored before `before_ms`. Returns the change whose durability to
+    /// await, and the number of messages. May wait for the archive.
     pub(crate) fn purge(
         &self,
         topic: &str,
@@ -51,9 +54,9 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
-        // Make the purge final in the archive, where expired messages stay recoverable for a while. If nothing was
-        // removed, expiry may have moved the watermark past `before_ms`, so only the messages before that time are
-        // purged.
+        // In the archive, messages below the watermark stay recoverable for a while. Purged ones must not, so record
+        // the purge. It normally covers everything below the watermark. But if nothing was removed, expiry may already
+        // have moved the watermark past `before_ms`, and the messages after that time must stay recoverable.
         let change = self
             .log
             .record_purge(topic, before_ms.filter(|_| count == 0))?;
@@ -61,15 +64,16 @@ impl Retention {
         Ok((change, count))
     }
 
-    /// Raises a topic's low watermark to `before_ms`, or past all messages. Also returns the number of removed
-    /// messages.
+    /// Raises a topic's low watermark to `before_ms`, or past all messages. `corrections` adjusts store times for known
+    /// clock jumps. Returns the change whose durability to await, and the number of removed messages.
     fn remove(
         &self,
         topic: &str,
         before_ms: Option<i64>,
         corrections: &Corrections,
     ) -> Result<(PendingChange, i64), Refusal> {
-        // Read the log's end under the journal's lock, so that no topic deletion is half done.
+        // Remember the log's end, to detect below whether the topic is deleted meanwhile. Holding `writer`, the
+        // journal's lock, ensures that no deletion is half done.
         let log_end_before = self.log.writer().map(|_writer| self.log.end())?;
         let low_watermark = match before_ms {
             Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,
@@ -77,8 +81,8 @@ impl Retention {
         };
         let durability = self.log.capture_durability().with_forced_fsync();
         let mut writer = self.log.writer()?;
-        // If the topic was deleted during the search, its queue offsets would hide messages of a new topic with the
-        // same name.
+        // Write nothing if no queue loses a message, or if the topic was deleted during the search: the old queue
+        // offsets would then hide messages of a new topic with the same name.
         if low_watermark.first_offsets.is_empty()
             || self.store.is_deleted(topic, PhysicalOffset(log_end_before))
         {

@@ -1,6 +1,6 @@
-//! Converts a cutoff time into a topic's low watermark: the commit log offset and the queue offsets below which
-//! messages are removed. Searches the local log and the archive, and allows for store times that are out of order after
-//! a clock change.
+//! Converts a retention cutoff time into a topic's low watermark: the commit log offset and the queue offsets below
+//! which messages are hidden as expired. Searches the local log and the archive, whose *segments* hold older messages
+//! in object storage. Allows for store times that are out of order after a clock change.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -13,23 +13,24 @@ use crate::state::{Corrections, LowWatermark};
 
 use super::Retention;
 
-/// The stride of `first_unexpired` grows by one message for every this many that it has passed. Reading every message
-/// would cost as much as a consumer.
-const PASSED_PER_SKIPPED: i64 = 8;
+/// After passing `n` messages, `first_unexpired` skips `n / STRIDE_DIVISOR` before its next probe. Reading every
+/// message would cost as much as consuming the queue.
+const STRIDE_DIVISOR: i64 = 8;
 
 impl Retention {
-    /// The low watermark at the first message stored at or after `time_ms`. It names no queue if it would hide nothing.
-    /// `corrections` adjusts store times for known clock jumps.
+    /// The low watermark at the first message stored at or after `time_ms`. Its `first_offsets` is empty if it would
+    /// hide nothing. `corrections` adjusts store times for known clock jumps.
     pub(super) fn watermark_at(
         &self,
         topic: &str,
         time_ms: i64,
         corrections: &Corrections,
     ) -> Result<LowWatermark, Refusal> {
-        let is_old_at =
+        let is_expired_at =
             |at: i64, stored_ms| corrections.corrected_ms(at..at + 1, stored_ms) < time_ms;
-        let is_old =
-            |message: &MessageView| is_old_at(message.physical_offset(), message.store_timestamp());
+        let is_expired = |message: &MessageView| {
+            is_expired_at(message.physical_offset(), message.store_timestamp())
+        };
         // If even the oldest archived message is newer than the cutoff, nothing expires.
         let segments = self.log.tables().archived.segments(topic);
         if segments
@@ -41,8 +42,8 @@ impl Retention {
         // Read the dispatch position first, so that the consume queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
-        // Store times that go backwards mislead a binary search, and this broker may have no correction for them. So
-        // also look for times in this range.
+        // If the clock was set back and this broker has no correction for it, unexpired messages can precede expired
+        // ones, and a binary search may pass over them. So the code below also searches for store times in this range.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
         // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
@@ -51,20 +52,20 @@ impl Retention {
             let id = queue.queue_id();
             let start = self.queue_start(topic, id);
             let mut end = start;
-            let mut first = self.message_from(topic, id, start)?;
-            if first.as_ref().is_some_and(is_old) {
-                // Binary-search by time. Then move the end back if an unexpired local message, or one that is not old
-                // by its corrected time, lies before it.
+            let mut first_kept = self.message_from(topic, id, start)?;
+            if first_kept.as_ref().is_some_and(is_expired) {
+                // Binary-search for the end of the expired prefix. Then move that end back to any earlier message that
+                // must be kept, judged first by its store time and then by its corrected time.
                 end = self.positions.first_since(topic, id, time_ms)?;
                 let local = start.max(queue.min_offset())..end;
                 end = self.first_unexpired(topic, id, local, &unexpired)?;
                 if !corrections.is_empty() {
-                    end = self.partition_point(topic, id, start..end, is_old)?;
+                    end = self.partition_point(topic, id, start..end, is_expired)?;
                 }
-                first = self.message_from(topic, id, end)?;
+                first_kept = self.message_from(topic, id, end)?;
             }
             expired_ranges.push((id, start..end));
-            below = first.map_or(below, |kept| below.min(kept.physical_offset()));
+            below = first_kept.map_or(below, |kept| below.min(kept.physical_offset()));
         }
         // Also keep any archive segment (covering the log offsets `from..to`) whose newest message has not expired.
         if let Some(unexpired_segment) = segments
@@ -73,12 +74,12 @@ impl Retention {
         {
             below = unexpired_segment.from;
         }
-        // A slave may still have messages that this log has deleted, so the watermark must cover them too if they are
-        // old.
+        // A slave may still have messages that this broker has already deleted from its log. If the log's first message
+        // has expired, so have those, and the watermark must hide them on the slave.
         let log_begins_ms = self.store.reader().earliest_time_of_all()?;
         let log_start = self.store.log().min_offset().get();
-        let are_deleted_expired = log_begins_ms
-            .is_some_and(|begins_ms| is_old_at(log_start, begins_ms))
+        let have_deleted_messages_expired = log_begins_ms
+            .is_some_and(|begins_ms| is_expired_at(log_start, begins_ms))
             && log_start <= below;
         // Phase 2: convert `below` into each queue's first kept offset. Name only the queues in which that hides
         // messages, here or on a slave.
@@ -88,7 +89,8 @@ impl Retention {
                 message.physical_offset() < below
             })?;
             if first > offsets.start
-                || are_deleted_expired && first > self.low_watermarks.first_queue_offset(topic, id)
+                || have_deleted_messages_expired
+                    && first > self.low_watermarks.first_queue_offset(topic, id)
             {
                 first_offsets.insert(id, first);
             }
@@ -100,9 +102,9 @@ impl Retention {
         })
     }
 
-    /// The first of `offsets` whose store time is in `unexpired`, or their end. Unlike a binary search, it walks from
-    /// the start in growing steps, so it misses unexpired messages only if they are few compared with the expired ones
-    /// before them.
+    /// The first of `offsets` whose store time is in `unexpired`, or `offsets.end`. Walks from the start in growing
+    /// steps, and so needs no sorted times. It can miss a run of unexpired messages only if the run is short compared
+    /// with the expired messages before it.
     fn first_unexpired(
         &self,
         topic: &str,
@@ -113,7 +115,7 @@ impl Retention {
         let reader = self.store.reader();
         let mut passed = 0;
         while !offsets.is_empty() {
-            let probe = (offsets.start + passed / PASSED_PER_SKIPPED).min(offsets.end - 1);
+            let probe = (offsets.start + passed / STRIDE_DIVISOR).min(offsets.end - 1);
             let stored_ms = reader.store_time(topic, queue_id, QueueOffset(probe))?;
             if stored_ms.is_some_and(|stored_ms| unexpired.contains(&stored_ms)) {
                 // The answer is at or before the probe. Walk the skipped offsets again, in small steps.
