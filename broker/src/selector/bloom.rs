@@ -1,7 +1,7 @@
 //! The bloom filter that records which consumer groups' SQL filters match a message (`ConsumerFilterManager` of
 //! RocketMQ 4.9.8). The bits are exactly those that RocketMQ stores in the consume queue's extension file.
 
-/// Parameters of the filter bits: `k` positions out of `m` bits for each name.
+/// The bloom filter's dimensions. Each consumer filter, identified by the name `GROUP#TOPIC`, sets `k` of the `m` bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BloomParameters {
     k: u32,
@@ -9,8 +9,9 @@ pub struct BloomParameters {
 }
 
 impl BloomParameters {
-    /// `error_rate` in percent (1..=99, key `maxErrorRateOfBloomFilter`), `expected` names
-    /// (at least 1, key `expectConsumerNumUseFilter`). `None` when one is out of range.
+    /// Sizes the bloom filter for a false-positive `error_rate` in percent (1..=99, setting
+    /// `maxErrorRateOfBloomFilter`) and an `expected` number of names (at least 1, setting
+    /// `expectConsumerNumUseFilter`). `None` if an argument is out of range, or the filter would be too large.
     pub fn new(error_rate: i32, expected: i32) -> Option<Self> {
         if !(1..100).contains(&error_rate) || expected < 1 {
             return None;
@@ -68,7 +69,7 @@ pub fn set_bits(bits: &mut [u8], positions: &[u32]) {
     }
 }
 
-/// Whether every position is set; a position beyond the end is not.
+/// Whether every position is set. A position beyond the end of `bits` counts as unset.
 pub fn all_set(bits: &[u8], positions: &[u32]) -> bool {
     positions.iter().all(|&position| {
         bits.get((position / 8) as usize)

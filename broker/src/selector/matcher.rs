@@ -1,10 +1,13 @@
-//! Decides which messages the store returns for a pull (`ExpressionMessageFilter` of RocketMQ 4.9.8). Besides applying
-//! the pull's tag or SQL filter, it skips messages by their stored bits: bloom bits that record which registered SQL
-//! filters matched at dispatch. It also filters retry topics (`filterSupportRetry`).
+//! Decides which messages the store returns for a pull, by the pull's tag filter or SQL filter ("selector").
+//! Corresponds to `ExpressionMessageFilter` of RocketMQ 4.9.8, including the filtering of retry topics
+//! (`filterSupportRetry`).
 //!
-//! Stored bits only count for messages that were stored after the group's filter was created, and only while the pull's
-//! selector is that filter. This is checked again after the read, so that no message is skipped because of bits that
-//! were computed for another expression.
+//! Consumer groups register their SQL filters with the broker. When a message is added to its consume queue, the broker
+//! can evaluate those filters and store the results as a bloom filter in an extension of the queue entry (`ExtUnit`).
+//! These "stored bits" let a pull skip a message without reading it.
+//!
+//! The bits are valid only for messages stored after the group registered its filter, and only while the pull uses that
+//! same filter. The group may change its filter during a read, so the caller checks `PullMatcher::holds` afterwards.
 
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
@@ -52,7 +55,8 @@ impl<'f> PullMatcher<'f> {
         self
     }
 
-    /// Whether these bits still belong to the registered filter. Otherwise the result of a read that used them is wrong.
+    /// Whether the stored bits that this matcher uses, if any, still belong to the group's registered filter. If not, a
+    /// read with this matcher may have skipped matching messages, and its result must be discarded.
     #[must_use]
     pub fn holds(&self, registered: &RegisteredFilters, topic: &str, group: &str) -> bool {
         let (Some(bits), PullFilter::Sql(selector)) = (&self.bits, self.filter) else {
@@ -63,8 +67,8 @@ impl<'f> PullMatcher<'f> {
 }
 
 impl MessageFilter for PullMatcher<'_> {
-    fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool {
-        if let (Some(bits), Some(unit)) = (&self.bits, unit)
+    fn matches_entry(&mut self, tags_code: Option<i64>, extension: Option<&ExtUnit>) -> bool {
+        if let (Some(bits), Some(unit)) = (&self.bits, extension)
             && bits.rule_out(unit)
         {
             return false;

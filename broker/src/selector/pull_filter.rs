@@ -30,7 +30,8 @@ pub enum PullFilter {
 }
 
 impl PullFilter {
-    /// Decides by the queue entry alone. This is not possible for SQL selectors, so they may always match.
+    /// Pre-filters by the tag hash in a consume queue entry, without reading the message. Always true for an SQL
+    /// selector, which needs the message's properties.
     pub fn may_match(&self, tags_code: i64) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
@@ -50,7 +51,8 @@ impl PullFilter {
     }
 }
 
-/// Compiles a tag or SQL92 expression. With `class_filter`, the broker passes all messages.
+/// Compiles a tag or SQL92 expression. `class_filter` means that a separate filter server does the filtering
+/// (RocketMQ's class filter mode), so the broker passes all messages.
 ///
 /// # Errors
 /// The expression is invalid.
@@ -88,7 +90,8 @@ pub fn filter_of(
         .map_err(|error| error.to_string())
 }
 
-/// A compiled selector; the same text is compiled once while it is in use.
+/// Compiles an SQL92 selector, or returns it from the cache. A full cache first evicts the selectors that are not in
+/// use, and then, if still full, all of them.
 ///
 /// # Errors
 /// The text is not a valid selector.

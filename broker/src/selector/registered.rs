@@ -1,7 +1,10 @@
-//! The SQL filters that consumer groups register by heartbeat, saved in `consumerFilter.json` (`ConsumerFilterManager`
-//! of RocketMQ 4.9.8). When a message is dispatched, its topic's filters are evaluated and the matches are stored as
-//! bloom bits, so that pulls can skip the message without reading it. A filter that no consumer uses is "dead", and is
-//! removed after a while.
+//! The SQL filters that consumer groups register by heartbeat (`ConsumerFilterManager` of RocketMQ 4.9.8). They are
+//! saved in `consumerFilter.json`, and replicated through the journal, the broker's log of metadata changes. A
+//! `Selector` is a filter's compiled expression.
+//!
+//! When a message is dispatched to its consume queue, its topic's filters are evaluated and the matches are stored with
+//! the queue entry as bloom filter *bits*. Pulls can then skip the message without reading it. A filter that no
+//! consumer uses is *dead*, and is removed after a while.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -26,10 +29,10 @@ use super::pull_filter::selector_of;
 use super::sql::{Selector, compiled_bytes};
 use super::stored_bits::StoredBits;
 
-/// After a restart, filters that were in use count as unused since this long before it.
+/// At startup, the filters that were in use are marked as having died this long ago.
 const DEAD_BEFORE_START_MS: i64 = 30_000;
-/// Memory limit for all filters, which outlive their consumers and are part of each journal snapshot. A filter beyond
-/// the limit still works, but without stored bits.
+/// Memory limit for all filters. It is needed because filters outlive their consumers, and are written out with each
+/// snapshot of the metadata. A filter beyond the limit still works, but without stored bits.
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 /// Approximate memory of a filter, excluding its selector.
 const ENTRY_BYTES: usize = 1 << 10;
@@ -39,9 +42,10 @@ struct Registered {
     data: ConsumerFilterData,
     selector: Arc<Selector>,
     /// The bloom bits that are set for a message that this filter matches.
-    positions: Arc<[u32]>,
-    /// Bits of messages stored later than this were computed for this filter and no other.
-    bits_after_ms: i64,
+    bit_positions: Arc<[u32]>,
+    /// Only messages stored after this time have valid bits for this filter. Earlier bits may have been computed for a
+    /// previous filter of the group.
+    bits_valid_after_ms: i64,
     /// Distinguishes this filter from earlier filters of the same group.
     generation: i64,
     /// Counts this filter's memory in `RegisteredFilters::bytes` until it is dropped.
@@ -84,9 +88,10 @@ impl RegisteredFilters {
         now_ms: i64,
         before: StoredBefore,
     ) -> Result<Self, AtomicFileError> {
-        let keys = &config.broker;
-        let expected = i32::try_from(keys.expect_consumer_num_use_filter).unwrap_or(i32::MAX);
-        let bloom = BloomParameters::new(keys.max_error_rate_of_bloom_filter, expected);
+        let broker_config = &config.broker;
+        let expected =
+            i32::try_from(broker_config.expect_consumer_num_use_filter).unwrap_or(i32::MAX);
+        let bloom = BloomParameters::new(broker_config.max_error_rate_of_bloom_filter, expected);
         let file = SavedFile::new(root, "consumerFilter.json");
         let saved = file
             .read(ConsumerFilterTable::from_json)?
@@ -105,7 +110,7 @@ impl RegisteredFilters {
             for (group, mut data) in groups.group_filter_data {
                 data.topic.clone_from(&topic);
                 data.consumer_group.clone_from(&group);
-                let positions = this.positions(&group, &topic);
+                let positions = this.bit_positions(&group, &topic);
                 if data.bloom_filter_data.as_ref() != this.bloom_data(&positions).as_ref() {
                     tracing::warn!(
                         topic,
@@ -133,7 +138,8 @@ impl RegisteredFilters {
                 // After an unclean shutdown, the bits of existing messages may belong to another filter, so do not use
                 // them.
                 if !before.file_is_newer {
-                    registered.bits_after_ms = registered.data.born_time.max(before.newest_ms);
+                    registered.bits_valid_after_ms =
+                        registered.data.born_time.max(before.newest_ms);
                 }
                 topics
                     .entry(topic.clone())
@@ -159,7 +165,7 @@ impl RegisteredFilters {
         }
     }
 
-    fn positions(&self, group: &str, topic: &str) -> Vec<u32> {
+    fn bit_positions(&self, group: &str, topic: &str) -> Vec<u32> {
         self.bloom
             .map(|bloom| bloom.positions(&format!("{group}#{topic}")))
             .unwrap_or_default()
@@ -175,14 +181,14 @@ impl RegisteredFilters {
     fn compile(&self, mut data: ConsumerFilterData) -> Result<Registered, String> {
         let expression = data.expression.as_deref().unwrap_or_default();
         let selector = selector_of(expression).map_err(|why| format!("\"{expression}\": {why}"))?;
-        let positions = self.positions(&data.consumer_group, &data.topic);
+        let positions = self.bit_positions(&data.consumer_group, &data.topic);
         data.bloom_filter_data = self.bloom_data(&positions);
         Ok(Registered {
             _charge: self.bytes.charge(ENTRY_BYTES + selector.bytes),
-            bits_after_ms: data.born_time,
+            bits_valid_after_ms: data.born_time,
             data,
             selector,
-            positions: positions.into(),
+            bit_positions: positions.into(),
             generation: self.next_generation.fetch_add(1, Ordering::Relaxed),
         })
     }
@@ -200,9 +206,9 @@ impl RegisteredFilters {
         let registered = topics.get(topic)?.get(group)?;
         let same = Arc::ptr_eq(&registered.selector, selector) || registered.selector == *selector;
         same.then(|| StoredBits {
-            positions: registered.positions.clone(),
+            positions: registered.bit_positions.clone(),
             bytes: (bloom.m() / 8) as usize,
-            after_ms: registered.bits_after_ms,
+            after_ms: registered.bits_valid_after_ms,
             generation: registered.generation,
         })
     }
@@ -253,7 +259,7 @@ impl RegisteredFilters {
 
     /// Registers a filter read from the journal, unless the same or a newer version is known. It counts as dead until a
     /// heartbeat names it.
-    pub(crate) fn adopt(&self, group: &str, subscription: &SubscriptionData) {
+    pub(crate) fn register_from_journal(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
             // Date the filter from the newest message, since the bits computed so far do not include it. Use at least
@@ -460,7 +466,8 @@ impl FilterBits for RegisteredFilters {
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>) {
         let Some(bloom) = self.bloom else { return };
         let topics = self.topics.read();
-        // Under the lock, so that a filter that is registered later does not use the bits of this message.
+        // Update `newest_ms` while holding the lock. A filter that is registered afterwards then sees this time, and
+        // does not trust the bits of this message.
         self.newest_ms
             .fetch_max(record.store_timestamp, Ordering::SeqCst);
         let Some(groups) = topics.get(record.topic).filter(|groups| !groups.is_empty()) else {
@@ -473,7 +480,7 @@ impl FilterBits for RegisteredFilters {
             if registered.selector.matches_properties(properties)
                 && let Some(bits) = out.get_mut(begin..)
             {
-                set_bits(bits, &registered.positions);
+                set_bits(bits, &registered.bit_positions);
             }
         }
     }

@@ -128,7 +128,7 @@ impl Tables {
             Change::Filter {
                 group,
                 subscription,
-            } => self.filters.adopt(&group, &subscription),
+            } => self.filters.register_from_journal(&group, &subscription),
             Change::Delivered { level, next } => self.delay.raise(level, next),
             Change::TransactionsEnded(range) => self.ended_transactions.insert(range),
             Change::TimersDone { blocks, bits } => self.timers.insert(blocks, bits),
