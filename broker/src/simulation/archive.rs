@@ -1,6 +1,7 @@
 //! Fault injection and invariant checks for the archive in the broker simulation. The archive is object storage to
 //! which a master uploads segments of a topic, so that they outlive the commit log. No message may leave the log before
-//! it is archived, and no needed object may be deleted. Every broker has an archive, but only some seeds use it.
+//! it is archived, and no needed object may be deleted. Every broker is configured with an archive, but the
+//! simulation's random seed decides whether any topic uses it. A "set" is a master and its slaves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use super::set::SimulatedSet;
 use super::world::World;
 use super::{Shared, log_event};
 
-/// The simulated object storage, and what it must contain according to the confirmed commit log.
+/// The simulated object storage, and what it must contain according to the confirmed (replicated) part of the commit
+/// log.
 #[derive(Default)]
 pub(super) struct ArchiveAudit {
     set_name: &'static str,
@@ -45,13 +47,14 @@ impl ArchiveAudit {
         }
     }
 
-    /// Audits the log up to `confirmed`, even beyond the dispatched offset. A full disk can stall the consume queues,
-    /// while a confirmed segment still allows log files to be deleted.
+    /// Audits the master's log up to `confirmed`, including records that are not in the consume queues yet. A full disk
+    /// can stall dispatch to the queues, but the broker still deletes log files once the record of their archiving is
+    /// confirmed, so the audit must have seen that record.
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64) {
         let log = master.store.log();
         if confirmed > self.position {
             let scanned = LogScanner::over(log.clone(), self.position).each(confirmed, |record| {
-                self.read(record);
+                self.audit_record(record);
                 Ok(())
             });
             scanned.unwrap();
@@ -60,7 +63,7 @@ impl ArchiveAudit {
     }
 
     /// Tracks one log record: a message that must be archived, or a journal record, which holds metadata changes.
-    fn read(&mut self, record: &RecordRef<'_>) {
+    fn audit_record(&mut self, record: &RecordRef<'_>) {
         if self.is_used && TOPICS.contains(&record.topic()) {
             self.unarchived
                 .insert(record.physical_offset(), record.topic().to_owned());
@@ -159,7 +162,7 @@ pub(super) fn inject_random_fault(set: &mut SimulatedSet) {
         0 => Condition::Failing,
         1 => Condition::Stalled,
         2 => Condition::LosingAnswers,
-        // Kills and failovers then fall between the steps of an upload.
+        // Slow storage makes it likely that a broker is killed or fails over in the middle of an upload.
         3..6 => Condition::Slow(Duration::from_millis(150)),
         6..12 => Condition::Working,
         _ => return,
@@ -170,12 +173,13 @@ pub(super) fn inject_random_fault(set: &mut SimulatedSet) {
 
 /// Waits until all messages are archived and all unneeded objects are deleted, and verifies the remaining objects.
 /// Panics on timeout.
-pub(super) fn finish(world: &mut World, set: usize) {
+pub(super) fn settle_and_verify(world: &mut World, set: usize) {
     let audit = world.sets[set].archive.clone();
     if !audit.get().is_used {
         assert!(audit.get().objects.names().is_empty());
         return;
     }
+    // The closure returns `None` when done, and otherwise the message for a timeout.
     world.poll_until_done(set, |world| {
         let set = &world.sets[set];
         let master = &set.hosts[set.master().unwrap()];
@@ -185,7 +189,7 @@ pub(super) fn finish(world: &mut World, set: usize) {
 }
 
 /// Removes orphans (objects that no metadata refers to) and verifies the archive. Returns early while the archiver
-/// still has work, and `finish` retries. Calls the archiver directly, because the request handlers would block the
+/// still has work, and the caller retries. Calls the archiver directly, because the request handlers would block the
 /// simulation's only thread.
 async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let archiver = &broker.archiver;
@@ -199,6 +203,7 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     {
         return;
     }
+    // Verify all topics, from the start.
     let verified = archiver.verify(None, None).await.unwrap();
     assert_eq!(verified.faults, []);
     assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));

@@ -1,6 +1,7 @@
-//! Invariant checks on broker internals during the simulation. Reads each commit log record once it is confirmed, and
-//! checks it against the model (what the clients were told). Also checks that replicas have equal metadata tables,
-//! which they build from the journal (the metadata records in the log).
+//! Invariant checks on broker internals during the simulation. Reads each commit log record once the in-sync replicas
+//! have confirmed it, and checks it against the *model* (what the clients were told), in which each test message has
+//! a *number*. Also checks that replicas have equal metadata tables, which they build from the journal (the metadata
+//! records in the log).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +21,7 @@ use crate::state::Change;
 use super::host::{Host, START_MS};
 use super::low_watermarks::LowWatermarkAudit;
 use super::model::{GROUPS, Model, Outcome, RemovalScope, number_of};
-use super::tables::{assert_same, content_of};
+use super::tables::{assert_same, render_tables};
 
 #[derive(Default)]
 pub(super) struct Audit {
@@ -29,20 +30,20 @@ pub(super) struct Audit {
     /// The offset range and bytes of the last audited record. Every later master must have the same record.
     last_record: Option<(Range<i64>, Vec<u8>)>,
     /// The last offset of each queue.
-    queues: BTreeMap<(String, i32), i64>,
+    last_queue_offsets: BTreeMap<(String, i32), i64>,
     /// The tables' content after a journal record, keyed by the record's epoch (a master's term) and log offset. The
     /// offset alone is ambiguous, since a former master may have a different record there. The epoch is identified by
     /// its random nonce (`mark`), because a master whose disk was rolled back reuses an epoch number.
     tables: BTreeMap<(Option<u64>, i64), Vec<String>>,
     low_watermarks: LowWatermarkAudit,
-    /// How often each message has reached its topic.
+    /// How often each message, by number, was stored in its destination topic.
     arrivals: BTreeMap<usize, usize>,
     /// Each message's last dead letter in a group.
     dead_letters: BTreeMap<(&'static str, usize), DeadLetter>,
 }
 
 struct DeadLetter {
-    at: i64,
+    log_offset: i64,
     attempts: i32,
 }
 
@@ -65,9 +66,9 @@ impl Audit {
             .as_ref()
             .filter(|(range, _)| range.start >= log.min_offset().get())
         {
-            let local = read_bytes(&master.store, range.clone()).unwrap();
+            let stored = read_bytes(&master.store, range.clone()).unwrap();
             assert!(
-                local.is_some_and(|local| local == bytes),
+                stored.is_some_and(|stored| stored == bytes),
                 "the master lacks the confirmed record at {range:?}"
             );
         }
@@ -83,7 +84,7 @@ impl Audit {
                 Vec::new()
             };
             self.low_watermarks.read(record, &changes);
-            self.check_numbering(record, &changes);
+            self.check_queue_offsets(record, &changes);
             self.check_content(record, model);
             let at = record.physical_offset();
             self.last_record = Some((at..at + record.size() as i64, record.raw().to_vec()));
@@ -114,8 +115,8 @@ impl Audit {
         let Some(number) = number_of(record) else {
             return;
         };
-        let (topic, at) = (record.topic(), record.physical_offset());
-        model.log_event(format!("message {number} is in {topic} at {at}"));
+        let (topic, log_offset) = (record.topic(), record.physical_offset());
+        model.log_event(format!("message {number} is in {topic} at {log_offset}"));
         let message = &model.messages[number];
         let priority = record
             .properties()
@@ -125,9 +126,9 @@ impl Audit {
             priority, message.priority,
             "the priority of message {number} in {topic}"
         );
-        // `sends` counts the attempts that were neither refused nor recalled.
+        // `effective_sends` counts the attempts that were neither refused nor recalled.
         assert!(
-            message.sends > 0 || message.may_be_recalled,
+            message.effective_sends > 0 || message.may_be_recalled,
             "message {number} was refused, and is stored"
         );
         if topic == message.topic {
@@ -135,11 +136,13 @@ impl Audit {
             let arrivals = self.arrivals.entry(number).or_default();
             *arrivals += 1;
             assert!(
-                *arrivals == 1 || *arrivals <= message.sends && model.may_arrive_twice(message),
+                *arrivals == 1
+                    || *arrivals <= message.effective_sends && model.may_arrive_twice(message),
                 "message {number} is in its topic twice: {message:?}"
             );
-            // A message that was acknowledged before its topic's deletion, such as a timer, must not arrive after that
-            // deletion. The store time is converted to simulation time, allowing for clock skew.
+            // A delayed message that was acknowledged before its topic's deletion must not arrive after that deletion.
+            // `promise` is the period from its send to its acknowledgement. The store time is converted to simulation
+            // time, allowing for clock skew.
             let is_deleted = model.removals_since(topic, 0).any(|removal| {
                 let was_acknowledged_before = message
                     .promise
@@ -160,13 +163,17 @@ impl Audit {
             .find(|group| name::group_of_dlq_topic(topic) == Some(group))
         {
             let attempts = record.reconsume_times();
-            let earlier = self
-                .dead_letters
-                .insert((group, number), DeadLetter { at, attempts });
+            let earlier = self.dead_letters.insert(
+                (group, number),
+                DeadLetter {
+                    log_offset,
+                    attempts,
+                },
+            );
             // A second dead letter is allowed only if the first has expired, the group's dead letters were replayed,
             // this copy has more attempts (which looks like a replay), or the message itself arrived twice.
             let duplicates_earlier = earlier.is_some_and(|earlier| {
-                earlier.at >= model.expiry.log_offset && earlier.attempts >= attempts
+                earlier.log_offset >= model.expiry.log_offset && earlier.attempts >= attempts
             }) && !model.replayed.contains(group);
             assert!(
                 !duplicates_earlier || self.arrivals[&number] > 1,
@@ -176,10 +183,10 @@ impl Audit {
     }
 
     /// Checks that no queue offset is reused or skipped, unless the topic was deleted.
-    fn check_numbering(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
+    fn check_queue_offsets(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
         let queue = (record.topic().to_owned(), record.queue_id());
         let expected = self
-            .queues
+            .last_queue_offsets
             .insert(queue, record.queue_offset())
             .map_or(0, |last| last + 1);
         assert_eq!(
@@ -192,7 +199,7 @@ impl Audit {
         );
         for change in changes {
             if let Change::TopicDeleted(_, topic) = change {
-                self.queues.retain(|(name, _), _| name != topic);
+                self.last_queue_offsets.retain(|(name, _), _| name != topic);
             }
         }
     }
@@ -206,7 +213,7 @@ impl Audit {
         if log.end() != self.position || !has_applied_all {
             return;
         }
-        for ((topic, queue_id), last) in &self.queues {
+        for ((topic, queue_id), last) in &self.last_queue_offsets {
             let next = store.log_store().next_queue_offset(topic, *queue_id).get();
             assert_eq!(
                 next,
@@ -238,9 +245,9 @@ impl Audit {
             };
             self.compare_queue_ends(host);
             super::low_watermarks::check_queues(host.broker());
-            let local = content_of(journal.tables());
+            let actual = render_tables(journal.tables());
             let epochs = host.broker().store.log_store().epochs();
-            let epochs = epochs.into_iter().flat_map(|local| local.epochs);
+            let epochs = epochs.into_iter().flat_map(|state| state.epochs);
             let epoch = epochs
                 .rev()
                 .find(|epoch| epoch.start <= PhysicalOffset(at))
@@ -249,10 +256,10 @@ impl Audit {
             let expected = self
                 .tables
                 .entry((epoch, at))
-                .or_insert_with(|| local.clone());
+                .or_insert_with(|| actual.clone());
             assert_same(
                 expected,
-                &local,
+                &actual,
                 &format!("the tables of {} after the record at {at}", host.id),
             );
         }

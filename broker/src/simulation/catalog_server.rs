@@ -1,5 +1,6 @@
-//! The simulated leader of the name servers, as far as it serves the catalog (the cluster-wide metadata). It runs the
-//! real catalog code behind a connection that can delay requests, and delay or drop answers.
+//! Simulates the name servers' Raft leader in its role as server of the catalog (the cluster-wide metadata). It runs
+//! the real catalog code behind a connection that can delay requests, and delay or drop answers. `Network::leader` is
+//! this server, and a *node* is a machine of the simulated network.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,8 +46,7 @@ enum CallFate {
 }
 
 impl CatalogServer {
-    /// Whether the cluster has a catalog. Asks as a broker does: name servers announce it in their answer about the
-    /// cluster.
+    /// Whether the cluster has a catalog. Finds out as a broker does, from the answer to `GET_BROKER_CLUSTER_INFO`.
     pub(super) fn has_catalog(&self) -> bool {
         let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
         let answer = Command::response_to(&request, response::SUCCESS);
@@ -94,7 +94,7 @@ async fn call(
     let catalogs = network.get().leader.catalogs.clone();
     let runtime = network.get().leader.runtime.clone().unwrap();
     let task_catalogs = catalogs.clone();
-    let answering = runtime.spawn(async move {
+    let server_task = runtime.spawn(async move {
         if fate == CallFate::ArrivesLate {
             sleep(delay).await;
         }
@@ -103,7 +103,7 @@ async fn call(
     if fate == CallFate::ArrivesLate {
         return Err(timeout_error);
     }
-    let answer = answering.await.ok();
+    let answer = server_task.await.ok();
     if fate == CallFate::AnsweredLate {
         sleep(delay).await;
     }
@@ -116,6 +116,7 @@ async fn call(
         .ok_or(timeout_error)
 }
 
+/// Connects a catalog client on `node` to the simulated leader.
 pub(super) struct LeaderTransport {
     pub(super) network: Shared<Network>,
     pub(super) node: usize,

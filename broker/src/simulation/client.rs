@@ -1,6 +1,7 @@
 //! The client through which the simulation's actors (its producers, consumers and operators) call a broker. It bundles
-//! a connection, a seeded random generator, and the model, which is the expected state of that broker's set of
-//! replicas.
+//! a connection, a seeded random generator, and the *model*: the expected state of the broker's set (a master and its
+//! slaves). A broker is identified by its `host` index within the set, or by its `node` number in the whole simulated
+//! network.
 
 use std::time::Duration;
 
@@ -79,9 +80,9 @@ impl Client {
         host: usize,
     ) -> Option<Self> {
         let scenario = model.get().scenario;
-        let number = rng.u64(..SHARED_CONNECTIONS);
+        let connection_number = rng.u64(..SHARED_CONNECTIONS);
         Some(Self {
-            connection: open(&pool, scenario.first_node + host, number).await?,
+            connection: open(&pool, scenario.first_node + host, connection_number).await?,
             serialize: rng.choice([SerializeType::Json, SerializeType::Rocketmq])?,
             model,
             scenario,
@@ -111,15 +112,14 @@ impl Client {
 
     /// Another client of the same broker, on a connection that nobody else uses. The caller closes it.
     pub(super) async fn with_dedicated_connection(&mut self) -> Option<Self> {
-        let number = self.rng.u64(SHARED_CONNECTIONS..);
-        let connection = open(&self.pool, self.node(), number).await?;
+        let connection_number = self.rng.u64(SHARED_CONNECTIONS..);
+        let connection = open(&self.pool, self.node(), connection_number).await?;
         Some(Self {
             connection,
             ..self.fork()
         })
     }
 
-    /// The connected broker's number in the simulated network. `host` is its index within its set.
     pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.host
     }
@@ -128,8 +128,8 @@ impl Client {
         self.model.get().master == Some(self.host)
     }
 
-    /// Queues the request immediately, before the future is polled. The broker reads all calls made before the next
-    /// `await` together, in order.
+    /// Sends a request as the administrator. It is queued at once, before the future is polled, so calls made without
+    /// an `await` between them reach the broker in one read, in order.
     pub(super) fn call(&self, request: Command) -> impl Future<Output = Answer> + use<> {
         self.call_as(ACCOUNT, request)
     }
@@ -208,6 +208,7 @@ impl Client {
         lock.try_lock_owned().ok()
     }
 
+    /// Returns true with a probability of 1 in `count`.
     pub(super) fn one_in(&mut self, count: u8) -> bool {
         self.rng.u8(..count) == 0
     }
@@ -223,8 +224,14 @@ impl Client {
     }
 }
 
-/// Opens connection `number` to a node. The number is part of the address, because the pool keeps one connection per
-/// address.
-async fn open(pool: &minimq_remoting::Client, node: usize, number: u64) -> Option<Connection> {
-    pool.connect(&format!("{number}.broker:{node}")).await.ok()
+/// Opens a connection to a node. The pool keeps one connection per address, so the connection number is made part of
+/// the address to allow several.
+async fn open(
+    pool: &minimq_remoting::Client,
+    node: usize,
+    connection_number: u64,
+) -> Option<Connection> {
+    pool.connect(&format!("{connection_number}.broker:{node}"))
+        .await
+        .ok()
 }

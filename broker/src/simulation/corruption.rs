@@ -80,17 +80,17 @@ pub(super) fn open_as_advised(
     }
 }
 
-/// A commit log record that corruption may have hit, with what is needed to verify it later. `at` is its log offset.
+/// A commit log record that corruption may have hit, with what is needed to verify it later.
 #[derive(Clone, Debug)]
 pub(super) struct RecordAtRisk {
-    pub(super) at: i64,
+    pub(super) log_offset: i64,
     len: usize,
     checksum: u32,
     topic: String,
     queue_id: i32,
     queue_offset: QueueOffset,
     /// The log offset of a byte of its body.
-    pub(super) body: u64,
+    pub(super) body_byte_offset: u64,
     /// Whether the record holds metadata changes instead of a message.
     pub(super) is_of_journal: bool,
 }
@@ -103,14 +103,15 @@ impl RecordAtRisk {
         while let Verdict::Whole(record) = check(&file[at..], VerifyBody::Crc) {
             if let Some(byte) = record.body().get(1) {
                 records.push(Self {
-                    at: record.physical_offset(),
+                    log_offset: record.physical_offset(),
                     len: record.size(),
                     checksum: crc32fast::hash(record.raw()),
                     topic: record.topic().to_owned(),
                     queue_id: record.queue_id(),
                     queue_offset: QueueOffset(record.queue_offset()),
                     // `byte` points into `file`, so the difference of the addresses is its position in the file.
-                    body: base + (std::ptr::from_ref(byte).addr() - file.as_ptr().addr()) as u64,
+                    body_byte_offset: base
+                        + (std::ptr::from_ref(byte).addr() - file.as_ptr().addr()) as u64,
                     is_of_journal: is_journal_record(&record),
                 });
             }
@@ -121,22 +122,22 @@ impl RecordAtRisk {
 
     /// Reads the record from the log and through its consume queue. Returns true if it is intact, expired or deleted,
     /// and false if a consumer would still have to wait. Panics if the broker skips it or returns other bytes.
-    pub(super) fn is_settled_at(&self, broker: &Broker, expired_below: i64) -> bool {
+    pub(super) fn is_recovered_at(&self, broker: &Broker, expired_below: i64) -> bool {
         let store = &broker.store;
         // Wait while the broker knows of unrepaired corruption, holds back messages that are not durable yet, or has
         // not added this record to its consume queue.
         if broker.log.refuse_while_corrupt().is_err()
             || store.hides_messages()
-            || store.dispatcher().position().get() <= self.at
+            || store.dispatcher().position().get() <= self.log_offset
         {
             return false;
         }
-        if self.at < expired_below {
+        if self.log_offset < expired_below {
             return true;
         }
         let Ok(from_log) = store
             .reader()
-            .records(&[(PhysicalOffset(self.at), self.len)])
+            .records(&[(PhysicalOffset(self.log_offset), self.len)])
         else {
             return false;
         };
@@ -149,8 +150,9 @@ impl RecordAtRisk {
 
         // The record is intact in the log. Its queue must have it too, unless its topic was deleted or purged since.
         let mut deletions = store.queues().deleted_topics().into_iter();
-        let is_deleted = deletions.any(|(topic, below)| *topic == *self.topic && self.at < below);
-        if is_deleted || self.at < internal::low_watermark(store, &self.topic) {
+        let is_deleted =
+            deletions.any(|(topic, below)| *topic == *self.topic && self.log_offset < below);
+        if is_deleted || self.log_offset < internal::low_watermark(store, &self.topic) {
             return true;
         }
         let request = GetRequest {

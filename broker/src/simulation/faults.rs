@@ -1,6 +1,10 @@
 //! The faults that the simulation injects into a broker set (a master and its slaves), and the functions that heal
 //! them: crashes, power cuts, partitions, full disks, corruption and clock skew. A fault does nothing when its
 //! precondition does not hold.
+//!
+//! A *host* is one simulated broker machine, identified by its index in the set. A *node* is an endpoint of the
+//! simulated network; `NAME_SERVERS`, which follows the broker nodes, stands for all name servers. The *audit* is a
+//! checker that reads the confirmed log as it grows, and the *model* holds what clients may expect.
 
 use fastrand::Rng;
 use minimq_archive::Condition;
@@ -16,6 +20,7 @@ use super::{actors, archive, now_ms};
 
 pub(super) type Fault = fn(&mut SimulatedSet);
 
+/// The faults to choose from. A repeated entry is chosen more often.
 pub(super) const ALL: [Fault; 11] = [
     kill,
     cut_power,
@@ -65,11 +70,11 @@ const CORRUPTION_TARGETS: [&str; 12] = [
     "epochs",
 ];
 
-/// Two clocks differ by at most twice this value. The difference must stay below 30 s, because a consumer relies on a
-/// queue lock for half of the lock's lifetime.
+/// Two clocks differ by at most twice this value. The difference must stay below 30 s: a consumer trusts its queue lock
+/// for only half of the lock's lifetime, and the other half is the margin for skew.
 const MAX_SKEW_MS: i64 = 12_000;
-/// Minimum length of the log, in files, for the full-disk test. A shorter log may hold only pending messages, which
-/// cannot be deleted.
+/// Minimum length of the log, in files, for the full-disk test. A shorter log may hold only messages that are not yet
+/// due, such as timers, which cannot be deleted.
 const MIN_LOG_FILES_FOR_FULL_DISK: i64 = 6;
 
 impl SimulatedSet {
@@ -113,7 +118,7 @@ impl SimulatedSet {
                     .epochs()
                     .is_some_and(|epochs| epochs.intact)
         };
-        self.scenario.roles == Topology::Elected
+        self.scenario.topology == Topology::Elected
             && in_sync == self.hosts.len() - 1
             && self.network.get().elected_set().in_sync.len() == self.hosts.len()
             && self.network.get().is_fully_connected()
@@ -128,12 +133,12 @@ pub(super) fn kill(set: &mut SimulatedSet) {
     }
 }
 
-/// Cuts a host's power where no acknowledged message may be lost: on a standalone master with synchronous flush, or
-/// with two other replicas.
+/// Cuts a host's power, but only in setups that promise to lose no acknowledged message: a standalone master with
+/// synchronous flush, or a host with two in-sync replicas.
 fn cut_power(set: &mut SimulatedSet) {
     let victim = if set.scenario.relies_on_flush() {
-        // Unflushed deliveries of delayed messages are repeated at other offsets, so reset the check of the delivery
-        // order.
+        // The power cut may lose deliveries of delayed messages that were not flushed. The broker then delivers them
+        // again, at other offsets, so reset the check of the delivery order.
         set.model.get().actor_state.receives.forget_order();
         set.pick_victim()
     } else {
@@ -148,7 +153,7 @@ fn cut_power(set: &mut SimulatedSet) {
 pub(super) fn replace_member(set: &mut SimulatedSet) {
     if let Some(host) = set.pick_redundant_victim() {
         set.log_event(format!("{host} is replaced by an empty member"));
-        set.hosts[host].replace_by_empty();
+        set.hosts[host].replace_with_empty_machine();
     }
 }
 
@@ -200,7 +205,7 @@ fn stall(set: &mut SimulatedSet) {
 
 /// Asks an elected master to pass its role to a slave.
 pub(super) fn hand_over(set: &mut SimulatedSet) {
-    if set.scenario.roles != Topology::Elected {
+    if set.scenario.topology != Topology::Elected {
         return;
     }
     set.log_event("the master is to hand over".to_owned());
@@ -212,9 +217,9 @@ pub(super) fn hand_over(set: &mut SimulatedSet) {
 pub(super) fn delete_old_files(set: &mut SimulatedSet) {
     for host in 0..set.hosts.len() {
         if set.hosts[host].is_up() && set.rng.u8(..4) > 0 {
-            // `clean_now` only allows deletion at any hour. `clean` runs the cleaner.
+            // Despite its name, `clean_now` only lifts the restriction of deletion to certain hours of the day.
             set.hosts[host].broker().store.cleaner().clean_now();
-            clean(set, host);
+            run_cleaner(set, host);
             if set.rng.u8(..4) == 0 {
                 let _ = set.hosts[host].broker().store.clean_expired_queues();
             }
@@ -223,7 +228,7 @@ pub(super) fn delete_old_files(set: &mut SimulatedSet) {
 }
 
 /// Runs one round of a host's log cleaner, unless the simulation's audit has yet to read some of the log.
-fn clean(set: &mut SimulatedSet, host: usize) {
+fn run_cleaner(set: &mut SimulatedSet, host: usize) {
     let store = set.hosts[host].broker().store.clone();
     if set.audit.position() < store.dispatcher().position().get() {
         return;
@@ -254,10 +259,10 @@ fn fill_disk(set: &mut SimulatedSet) {
 
 /// Kills a broker, and flips a bit in the body of a journal (metadata) record in its last log file.
 fn corrupt_journal_record(set: &mut SimulatedSet) {
-    let Some(id) = set.pick_redundant_victim() else {
+    let Some(host_index) = set.pick_redundant_victim() else {
         return;
     };
-    let host = &mut set.hosts[id];
+    let host = &mut set.hosts[host_index];
     let end = host.broker().log.end() as u64;
     if end == 0 {
         return;
@@ -265,25 +270,25 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
     let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
-    let mut victims = RecordAtRisk::all_in(&bytes, base);
-    victims.retain(|victim| victim.is_of_journal);
+    let mut records = RecordAtRisk::all_in(&bytes, base);
+    records.retain(|victim| victim.is_of_journal);
     // Choose the last journal record half of the time, otherwise any.
-    let last = victims.last().filter(|_| set.rng.bool());
-    if let Some(victim) = last.or(set.rng.choice(&victims)) {
-        host.corrupt_log(victim.body);
+    let last = records.last().filter(|_| set.rng.bool());
+    if let Some(victim) = last.or(set.rng.choice(&records)) {
+        host.corrupt_log(victim.body_byte_offset);
         set.log_event(format!(
-            "{id} is killed, and its log is damaged at {}",
-            victim.at
+            "{host_index} is killed, and its log is damaged at {}",
+            victim.log_offset
         ));
     }
 }
 
 /// Kills a broker, and corrupts a random file of its store.
 pub(super) fn corrupt_file(set: &mut SimulatedSet) {
-    let Some(id) = set.pick_redundant_victim() else {
+    let Some(host_index) = set.pick_redundant_victim() else {
         return;
     };
-    let host = &mut set.hosts[id];
+    let host = &mut set.hosts[host_index];
     let corruption = set.rng.choice(CorruptionKind::ALL).unwrap();
     let target = host
         .root()
@@ -291,7 +296,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     let log_files = host.broker().store.log().file_list();
     let mut paths = host.disk.paths();
     paths.retain(|path| path.starts_with(&target));
-    // Keep the only log file: a broker refuses to start without any, since its volume may not be mounted.
+    // Never delete the only log file: a broker that finds none refuses to start, suspecting an unmounted volume.
     paths.retain(|path| {
         corruption != CorruptionKind::Delete || log_files.len() > 1 || *path != log_files[0].0
     });
@@ -306,42 +311,43 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     host.kill();
     // Remember the confirmed records. After its restart, the host verifies that each is intact or repaired.
     for (file, base, _) in log_files {
-        let victims = RecordAtRisk::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
-        let confirmed = victims
+        let records = RecordAtRisk::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
+        let confirmed = records
             .into_iter()
-            .filter(|victim| victim.at < set.audit.position());
+            .filter(|victim| victim.log_offset < set.audit.position());
         host.records_at_risk.extend(confirmed);
     }
     let at = corruption.apply(&host.disk, &path, &mut set.rng);
-    // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away.
+    // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away. Do that here.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
     }
     let file = path.strip_prefix(host.root()).unwrap().display();
     set.log_event(format!(
-        "{id} is killed, and {file} suffers {corruption:?} at {at:?}"
+        "{host_index} is killed, and {file} suffers {corruption:?} at {at:?}"
     ));
-    // Use a separate generator, so that the regression seeds keep their random sequences.
+    // Use a separate generator: drawing from `set.rng` would change the runs of the seeds kept as regression tests.
     let mut rng = Rng::with_seed(at.unwrap_or(0) as u64);
     if target.ends_with("commitlog") && rng.u8(..4) == 0 {
-        corrupt_corruption_list(set, id, &mut rng);
+        corrupt_corruption_list(set, host_index, &mut rng);
     }
 }
 
 /// Corrupts a file in which the store lists the log's corrupt ranges. First starts the store and kills it before any
 /// repair, so that the list has entries.
-fn corrupt_corruption_list(set: &mut SimulatedSet, id: usize, rng: &mut Rng) {
-    let host = &mut set.hosts[id];
+fn corrupt_corruption_list(set: &mut SimulatedSet, host_index: usize, rng: &mut Rng) {
+    let host = &mut set.hosts[host_index];
     host.interrupt_start();
     let (list, corruption) = (
         rng.choice(CORRUPTION_LIST_FILES).unwrap(),
         rng.choice(CorruptionKind::ALL).unwrap(),
     );
     let at = corruption.apply(&host.disk, &host.root().join(list), rng);
-    // If this start fails on the corrupt list, the lists are removed, as the error advises.
+    // Start and kill the store again. If the start fails on the corrupt list, `interrupt_start` removes the lists, as
+    // the error advises an operator to do.
     host.interrupt_start();
     set.log_event(format!(
-        "a start of {id} is interrupted, and {list} suffers {corruption:?} at {at:?}"
+        "a start of {host_index} is interrupted, and {list} suffers {corruption:?} at {at:?}"
     ));
 }
 
@@ -379,7 +385,7 @@ fn heal_random_fault(set: &mut SimulatedSet) {
     match set.rng.u16(..150) {
         0..20 if !is_up => set.hosts[host].start(),
         // A cleaner deletes only if its disk is nearly full.
-        20..40 if is_up => clean(set, host),
+        20..40 if is_up => run_cleaner(set, host),
         60..62 => set.hosts[host].set_capacity(None),
         62..65 if now_ms() >= set.heals_after_ms && !set.network.get().is_fully_connected() => {
             set.log_event("the network is whole".to_owned());
@@ -415,7 +421,7 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
     world.poll_until_done(index, |world| {
         let set = &mut world.sets[index];
         set.hosts[host].broker().store.cleaner().clean_now();
-        clean(set, host);
+        run_cleaner(set, host);
         let is_full = set.master() == Some(host) && log.min_offset() == first;
         is_full.then(|| format!("the disk of {host} stays full"))
     });
@@ -435,7 +441,7 @@ pub(super) fn replace_master(world: &mut World, index: usize) {
     let set = &mut world.sets[index];
     let Some(host) = set.master() else { return };
     set.log_event(format!("the master {host} is replaced by an empty member"));
-    set.hosts[host].replace_by_empty();
+    set.hosts[host].replace_with_empty_machine();
     set.hosts[host].start();
     world.poll_until_done(index, lacks_copy);
     let epoch_of = |world: &World| world.sets[index].network.get().elected_set().epoch;
@@ -468,7 +474,7 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
 pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     let committed = set.network.get().elected_set();
     // Epoch 0 means that the first election is still to come.
-    if set.scenario.roles != Topology::Elected
+    if set.scenario.topology != Topology::Elected
         || committed.epoch == 0
         || !committed.in_sync.is_empty()
     {

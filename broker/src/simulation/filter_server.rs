@@ -1,5 +1,6 @@
-//! A fake filter server for the broker simulation. Instead of running a WebAssembly filter module, it decides by a
-//! message's sequence number. The seed chooses the filter's cost, selectivity and failures.
+//! A fake filter server for the broker simulation. Instead of running a WebAssembly filter module, it decides by the
+//! sequence number that the simulation gives each message. The simulation's random seed chooses the filter's cost,
+//! selectivity and failures.
 
 use std::time::Duration;
 
@@ -25,11 +26,12 @@ pub(super) struct FilterModule {
     cost: Duration,
     keeps_one_in: usize,
     fails_at_one_in: Option<usize>,
+    /// What the broker does with a message on which the filter fails: `pass`, `drop` or `dead-letter`.
     pub(super) on_error: &'static str,
 }
 
 impl FilterModule {
-    pub(super) fn choose(rng: &mut Rng) -> Self {
+    pub(super) fn random(rng: &mut Rng) -> Self {
         Self {
             cost: Duration::from_millis(rng.choice([1, 10, 100]).unwrap()),
             keeps_one_in: rng.choice([2, 3, 25]).unwrap(),
@@ -55,6 +57,7 @@ impl FilterModule {
     }
 }
 
+/// Reads the filter, and whether the server is down, from the simulation's shared state (`Model`).
 pub(super) struct SimulatedFilterServer(pub(super) Shared<Model>);
 
 impl FilterRunner for SimulatedFilterServer {
@@ -89,6 +92,7 @@ impl FilterRunner for SimulatedFilterServer {
         })
     }
 
+    /// Loads nothing, and returns whether the simulated server is up.
     fn load_everywhere(&self, _: Option<&FilterAttachment>, _: &Bytes) -> Result<bool, Refusal> {
         Ok(self.is_available())
     }

@@ -1,5 +1,8 @@
 //! A simulated machine that runs one real broker, with its own clock, disk and tokio runtime. Killing the broker drops
 //! the runtime with all its tasks.
+//!
+//! The host belongs to one broker set (a master and its slaves). The `Scenario` is that set's configuration, and the
+//! `Model` its expected state. Time advances in *ticks*.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,17 +80,17 @@ pub(super) struct Host {
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
     /// An earlier state of `disk`, to which a fault may roll back.
-    pub(super) snapshot: Option<SimulatedDisk>,
+    pub(super) disk_snapshot: Option<SimulatedDisk>,
     /// Whether a fault currently limits the disk's capacity.
     pub(super) has_small_disk: bool,
     pub(super) syncs: SyncLatency,
-    /// Confirmed records that have not been verified since a file on this host was corrupted.
+    /// Acknowledged records that an injected file corruption may have hit, and that were not yet verified to be intact.
     pub(super) records_at_risk: Vec<RecordAtRisk>,
     clock: Clock,
     pub(super) time: ManualTime,
     /// How far this host's clock is ahead of the true simulation time.
     pub(super) skew_ms: i64,
-    pub(super) starts: u32,
+    pub(super) start_count: u32,
     /// The interval of true simulation time in which the process is paused, in ms.
     pub(super) stall: Option<std::ops::Range<i64>>,
     process: Option<Process>,
@@ -97,7 +100,7 @@ struct Process {
     /// Declared first, so that the tasks are dropped before the broker.
     runtime: Runtime,
     broker: Arc<Broker>,
-    /// State that the delivery of delayed and timed messages keeps between its rounds.
+    /// Opaque state that `deliver_round`, the delivery of delayed messages, carries from one call to the next.
     timers_busy_since: Option<Instant>,
 }
 
@@ -125,7 +128,7 @@ impl Host {
             model,
             scenario,
             archive,
-            snapshot: None,
+            disk_snapshot: None,
             has_small_disk: false,
             syncs: SyncLatency::default(),
             records_at_risk: Vec::new(),
@@ -134,7 +137,7 @@ impl Host {
             clock,
             time,
             skew_ms: 0,
-            starts: 0,
+            start_count: 0,
             stall: None,
             process: None,
         }
@@ -174,12 +177,13 @@ impl Host {
         }
     }
 
+    /// This host's number in the simulated network. `id` is its index within its set.
     pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.id
     }
 
     fn apply_scenario_settings(&self, sources: &mut Sources) {
-        let role = match self.scenario.roles {
+        let role = match self.scenario.topology {
             Topology::Elected => {
                 sources.set_key("enableControllerMode", "true");
                 sources.set_key("minInSyncReplicas", "2");
@@ -187,8 +191,8 @@ impl Host {
                 // mask.
                 let is_quick = self
                     .scenario
-                    .quick_starts
-                    .rotate_left(self.starts * 3 + self.id as u32)
+                    .quick_failover_bits
+                    .rotate_left(self.start_count * 3 + self.id as u32)
                     % 2
                     == 1;
                 sources.set_key("quickFailover", &is_quick.to_string());
@@ -203,16 +207,17 @@ impl Host {
         if self.scenario.waits_for_catalog {
             sources.set_key("catalogWaitMillis", "-1");
         }
-        if self.scenario.flushes_each_change {
+        if self.scenario.uses_sync_flush {
             sources.set_key("flushDiskType", "SYNC_FLUSH");
         }
         if self.scenario.access == Access::Users {
-            let first = format!(r#"{{"username":"{ACCOUNT}","password":"{PASSWORD}"}}"#);
-            let inner = format!(r#"{{"accessKey":"{INNER_ACCOUNT}","secretKey":"{PASSWORD}"}}"#);
+            let initial_user = format!(r#"{{"username":"{ACCOUNT}","password":"{PASSWORD}"}}"#);
+            let broker_credentials =
+                format!(r#"{{"accessKey":"{INNER_ACCOUNT}","secretKey":"{PASSWORD}"}}"#);
             sources.set_key("authenticationEnabled", "true");
             sources.set_key("authorizationEnabled", "true");
-            sources.set_key("initAuthenticationUser", &first);
-            sources.set_key("innerClientAuthenticationCredentials", &inner);
+            sources.set_key("initAuthenticationUser", &initial_user);
+            sources.set_key("innerClientAuthenticationCredentials", &broker_credentials);
         }
         if self.scenario.access == Access::WhiteList {
             let file = self.root().join("plain_acl.yml");
@@ -231,8 +236,8 @@ impl Host {
             sources.set_key(key, value);
         }
         self.apply_scenario_settings(&mut sources);
-        // Only broker 1 checks transactions often. With the long interval, a half message stays in its log file until
-        // retention needs to delete the file.
+        // Only broker 1 checks open transactions often. On the others, an uncommitted message is still in its original
+        // log file when retention wants to delete that file, so both cases are covered.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
         sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
@@ -295,7 +300,7 @@ impl Host {
     /// As `Broker::start`, without sockets.
     pub(super) fn start(&mut self) {
         self.model.get().log_event(format!("{} starts", self.id));
-        self.starts += 1;
+        self.start_count += 1;
         let runtime = paused_runtime();
         let entered = runtime.enter();
         // Open the store, and assemble the broker with simulated peers, producers and filter server.
@@ -396,8 +401,8 @@ impl Host {
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);
             tokio::time::sleep(tick).await;
-            // Skip this second pass if durability depends on the flush, so that a power cut can fall between an append
-            // and its flush.
+            // Do the background work again for what the tasks have appended. Scenarios whose durability depends on the
+            // flush skip this, so that a power cut can fall between an append and its flush.
             if !self.scenario.relies_on_flush() {
                 self.syncs.advance(&broker.store);
                 let _ = internal::do_background_work(&broker.store, false);
@@ -406,7 +411,7 @@ impl Host {
         // Drop the records that are now verified as intact, or have expired.
         let expired_below = self.model.get().expiry.log_offset;
         self.records_at_risk
-            .retain(|record| !record.is_settled_at(broker, expired_below));
+            .retain(|record| !record.is_recovered_at(broker, expired_below));
         // The broker cancels this token to request its own restart, for example to truncate a slave's log.
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
@@ -447,7 +452,7 @@ impl Host {
         }) = self.process.take()
         {
             drop(runtime);
-            // Break a reference cycle: changes that wait for slaves hold the log, and the log holds them.
+            // Drop the callbacks that wait for slaves. They hold the log, which holds them, so both would leak.
             broker.slaves.close_all();
         }
     }
@@ -465,10 +470,10 @@ impl Host {
         self.end_process();
     }
 
-    pub(super) fn replace_by_empty(&mut self) {
+    pub(super) fn replace_with_empty_machine(&mut self) {
         self.end_process();
         self.disk = internal::disk_without_threads();
-        self.snapshot = None;
+        self.disk_snapshot = None;
         self.folder = minimq_testkit::folder_in_memory();
     }
 }

@@ -20,7 +20,8 @@ use super::world::World;
 const ROOT: &str = "/store";
 const TOPIC: &str = "T";
 const QUEUES: i32 = 3;
-/// Rounds of appending and corrupting. Later rounds may also hit the files that list the earlier corruption.
+/// Rounds of appending and corrupting. Later rounds may also corrupt the files in which the store has recorded earlier
+/// corruption.
 const ROUNDS: usize = 3;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ struct Message {
     queue_id: i32,
     queue_offset: i64,
     /// The record's byte range in the commit log.
-    place: Range<i64>,
+    log_range: Range<i64>,
     checksum: u32,
 }
 
@@ -60,15 +61,17 @@ pub(super) fn run(mut world: World) {
             assert!(stored.contains(message), "{message:?} is wrong");
         }
         for lost in stored.extract_if(.., |message| !served.contains(message)) {
-            let is_touched = lost.place.start < touched.end && touched.start < lost.place.end;
+            let is_touched =
+                lost.log_range.start < touched.end && touched.start < lost.log_range.end;
             assert!(is_touched, "{lost:?} is lost with {touched:?}");
             assert!(
                 reports_loss_of(&store, &lost),
                 "{lost:?} is lost in silence"
             );
         }
-        // The store reports a lost start or end of the log for as long as its quarantine folder, `cut`, has files.
-        // Empty it as an operator would, so that an old report cannot mask the next loss.
+        // When the start or end of the log is lost, the store leaves a file in its folder `cut`, and reports the loss
+        // for as long as that folder has files. Empty it as an operator would, so that an old report cannot pass for a
+        // report of the next loss.
         let quarantine = Path::new(ROOT).join("cut");
         for path in disk
             .paths()
@@ -119,18 +122,19 @@ fn append(store: &Store, rng: &mut Rng) -> Message {
     let appended = outcomes.remove(0).unwrap();
     let location = (appended.physical_offset, appended.size as usize);
     let record = store.reader().records(&[location]).unwrap().remove(0);
-    describe(&MessageView::parse(record.unwrap()).unwrap())
+    message_of(&MessageView::parse(record.unwrap()).unwrap())
 }
 
-fn describe(record: &MessageView) -> Message {
+fn message_of(record: &MessageView) -> Message {
     Message {
         queue_id: record.queue_id(),
         queue_offset: record.queue_offset(),
-        place: record.physical_offset()..record.physical_offset() + record.raw().len() as i64,
+        log_range: record.physical_offset()..record.physical_offset() + record.raw().len() as i64,
         checksum: crc32fast::hash(record.raw()),
     }
 }
 
+/// The offset at which a commit log file begins, which is its name. `None` for other files.
 fn log_offset_of(path: &Path) -> Option<i64> {
     let name = path.strip_prefix(Path::new(ROOT).join("commitlog")).ok()?;
     name.to_str()?.parse().ok()
@@ -140,8 +144,12 @@ fn log_offset_of(path: &Path) -> Option<i64> {
 /// the affected range of the log, which is empty for other files.
 fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let entries = disk.list(Path::new(ROOT)).unwrap();
-    let any = &rng.choice(&entries).unwrap().name;
-    let target = Path::new(ROOT).join(if rng.bool() { "commitlog" } else { any });
+    let random_entry = &rng.choice(&entries).unwrap().name;
+    let target = Path::new(ROOT).join(if rng.bool() {
+        "commitlog"
+    } else {
+        random_entry
+    });
     let mut paths = disk.paths();
     paths.retain(|path| path.starts_with(&target));
     let Some(path) = rng.choice(paths) else {
@@ -168,8 +176,8 @@ fn scrub(store: &Store) {
     while !pass.is_finished() {
         pass.advance(store, LOG_FILE_SIZE).unwrap();
     }
-    for part in store.log_store().damage().undecided() {
-        internal::give_up(store, &part).unwrap();
+    for corrupt_range in store.log_store().damage().undecided() {
+        internal::give_up(store, &corrupt_range).unwrap();
     }
 }
 
@@ -189,7 +197,7 @@ fn consume(store: &Store, queue_id: i32) -> Vec<Message> {
         assert!(next > offset, "queue {queue_id} is stuck at {offset}");
         offset = next;
     }
-    let parse = |record| describe(&MessageView::parse(record).unwrap());
+    let parse = |record| message_of(&MessageView::parse(record).unwrap());
     let served = Vec::from_iter(records.into_iter().map(parse));
     let is_from_queue = |message: &Message| message.queue_id == queue_id;
     assert!(
@@ -202,7 +210,7 @@ fn consume(store: &Store, queue_id: i32) -> Vec<Message> {
 
 /// Whether the store reports the loss of this message: as a lost end of the log, a lost start, or a corrupt range.
 fn reports_loss_of(store: &Store, lost: &Message) -> bool {
-    let at = PhysicalOffset(lost.place.start);
+    let at = PhysicalOffset(lost.log_range.start);
     let (first, end) = (store.log().min_offset(), store.log().max_offset());
     // A log without files has a negative minimum offset.
     let has_files = first.get() >= 0;

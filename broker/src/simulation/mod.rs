@@ -1,6 +1,7 @@
 //! Deterministic simulation tests: complete brokers run in one thread, under a random workload and random faults that a
-//! seed determines. Transport, handlers, services, journal, store, role changes and replication are the real code.
-//! Clocks, disks, the network, the name servers' consensus, and filter modules are simulated.
+//! seed determines. Transport, handlers, services, metadata, store, role changes and replication are the real code.
+//! Clocks, disks, the network, the name servers' consensus and catalog (cluster-wide settings), and filter modules are
+//! simulated.
 //!
 //! | module | contents |
 //! |---|---|
@@ -52,7 +53,8 @@ use world::World;
 
 thread_local! {
     static HISTORY: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
-    /// Runtimes and connections catch the panics of their tasks, which must fail the run all the same.
+    /// Set by the panic hook. Runtimes and connections catch the panics of their tasks, so the run needs this flag to
+    /// notice them.
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -89,7 +91,7 @@ impl<T> Clone for Shared<T> {
     }
 }
 
-fn watch_panics() {
+fn install_panic_hook() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let previous_hook = std::panic::take_hook();
@@ -104,7 +106,7 @@ type SimulationTest = fn(World);
 
 /// Runs a test with one seed, and returns its event history. If the test fails, panics with the last events.
 fn run(seed: u64, test: SimulationTest) -> Vec<String> {
-    watch_panics();
+    install_panic_hook();
     // Use a new thread, because the simulated time and the random generator are thread-local.
     let thread = std::thread::spawn(move || {
         let shows_log = std::env::var_os("MINIMQ_BROKER_LOG").is_some();
@@ -214,10 +216,10 @@ fn seeds_with_rare_crossings_pass() {
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn a_seed_repeats_exactly() {
-    let courses = [World::run as SimulationTest, cluster::run];
+    let tests = [World::run as SimulationTest, cluster::run];
     for (seed, test) in seeds()
         .take(6)
-        .flat_map(|seed| courses.map(|test| (seed, test)))
+        .flat_map(|seed| tests.map(|test| (seed, test)))
     {
         let history = run(seed, test);
         assert!(history.len() > 100);

@@ -1,8 +1,11 @@
 //! The oracle of the broker simulation: the expected state of one broker set (a master and its slaves), derived from
 //! the clients' requests and the answers that they got. Nothing here comes from a broker's log or metadata.
 //!
-//! `SEND_OK` is a promise that each group gets the message. Only a recall, or a [`Removal`] that may have covered the
-//! message, cancels the promise.
+//! An acknowledged send is a *promise* that each consumer group gets the message. Only a *recall* (the producer cancels
+//! a delayed message), or a [`Removal`] that may have covered the message, cancels the promise.
+//!
+//! A message's *number* is its index in `Model::messages`. To *receive* is to consume by POP, acknowledging each
+//! message. *Actors* are the simulated producers, consumers and operators, and a *host* is one of the set's brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -23,7 +26,7 @@ pub(super) const TOPICS: [&str; 2] = [DEDUP_TOPIC, RECREATED_TOPIC];
 pub(super) const PULL_GROUP: &str = "Pulling";
 pub(super) const RECEIVE_GROUP: &str = "Receiving";
 pub(super) const ORDERED_GROUP: &str = "Ordered";
-/// A group with a deployed filter, which both pulls and receives (POP).
+/// A group with a server-side filter. It both pulls and receives.
 pub(super) const FILTERED_GROUP: &str = "Filtered";
 /// A group that both pulls and receives, and is deleted and recreated.
 pub(super) const RECREATED_GROUP: &str = "Changing";
@@ -46,8 +49,8 @@ pub(super) fn number_of<B: AsRef<[u8]>>(record: &MessageView<B>) -> Option<usize
     record.properties().get(NUMBER_PROPERTY)?.parse().ok()
 }
 
-/// Whether the group's consumers start at the end of a queue for which they have no offset. Such a group has consumed
-/// the topic since it was created on the first set.
+/// Whether the group's consumers start at the end of a queue for which they have no offset. This is true if neither the
+/// group nor the topic is ever deleted.
 pub(super) fn starts_at_end(group: &str, topic: &str) -> bool {
     topic == DEDUP_TOPIC && group != RECREATED_GROUP
 }
@@ -66,13 +69,13 @@ pub(super) struct Message {
     pub(super) priority: Option<i32>,
     pub(super) first_sent_ms: i64,
     /// Number of sends of this message that were neither refused nor recalled.
-    pub(super) sends: usize,
+    pub(super) effective_sends: usize,
     /// The start and answer times of the last send that obliges the broker to deliver the message.
     pub(super) promise: Option<RangeInclusive<i64>>,
     /// The earliest time at which the message may appear in its topic. `None` while no transaction has committed it.
     pub(super) due_ms: Option<i64>,
     /// For each transaction that carries the message, whether it will commit.
-    pub(super) commits: Vec<bool>,
+    pub(super) transaction_will_commit: Vec<bool>,
     pub(super) may_be_recalled: bool,
     pub(super) groups: BTreeMap<&'static str, Consumption>,
 }
@@ -110,7 +113,7 @@ pub(super) enum RemovalScope {
 }
 
 /// The log offset and the time of an acknowledged send.
-pub(super) struct Receipt {
+pub(super) struct AcknowledgedSend {
     pub(super) log_offset: i64,
     pub(super) answered_ms: i64,
 }
@@ -137,7 +140,7 @@ pub(super) struct Model {
     /// The range of all clock skews so far.
     pub(super) skews_ms: RangeInclusive<i64>,
     pub(super) messages: Vec<Message>,
-    pub(super) receipts: Vec<Receipt>,
+    pub(super) acknowledged_sends: Vec<AcknowledgedSend>,
     pub(super) removals: Vec<Removal>,
     pub(super) expiry: Expiry,
     /// The log offset below which each topic is known to be purged, derived from the sends acknowledged before a
@@ -160,7 +163,7 @@ impl Model {
             stalled_ms: [0; 3],
             skews_ms: 0..=0,
             messages: Vec::new(),
-            receipts: Vec::new(),
+            acknowledged_sends: Vec::new(),
             removals: Vec::new(),
             expiry: Expiry::default(),
             purged_below: BTreeMap::new(),
@@ -188,10 +191,10 @@ impl Model {
         if log_offset > self.expiry.log_offset {
             // Convert the offset to a time, using the first acknowledged send that is still in the log.
             let kept = self
-                .receipts
+                .acknowledged_sends
                 .iter()
-                .find(|receipt| receipt.log_offset >= log_offset);
-            let stored_ms = kept.map_or(now_ms(), |receipt| receipt.answered_ms);
+                .find(|send| send.log_offset >= log_offset);
+            let stored_ms = kept.map_or(now_ms(), |send| send.answered_ms);
             self.expiry = Expiry {
                 log_offset,
                 stored_ms,
@@ -212,7 +215,11 @@ impl Model {
             && (group != FILTERED_GROUP || self.scenario.filter.passes(number))
     }
 
-    pub(super) fn consumption(&mut self, group: &'static str, number: usize) -> &mut Consumption {
+    pub(super) fn consumption_mut(
+        &mut self,
+        group: &'static str,
+        number: usize,
+    ) -> &mut Consumption {
         self.messages[number].groups.entry(group).or_default()
     }
 
@@ -228,19 +235,20 @@ impl Model {
             "message {number} was not filtered for {group}"
         );
         self.check_may_arrive(number);
-        // A message that one group has received must reach the others too, whatever its producer was told. The
-        // exception is a power cut before the flush.
+        // A message that one group has got must reach the others too, even if its send was not acknowledged. That does
+        // not hold in scenarios where a power cut can lose a delivered message before it is flushed.
         if !self.scenario.relies_on_flush() {
             let message = &mut self.messages[number];
             message
                 .promise
                 .get_or_insert(message.first_sent_ms..=now_ms());
         }
-        let consumption = self.consumption(group, number);
+        let consumption = self.consumption_mut(group, number);
         consumption.deliveries += 1;
         consumption.replayed_ms = None;
-        // From this delivery on, the message may be a dead letter. That is one delivery before the retries run out,
-        // since a broker crash may have used up an attempt. The broker may have acted up to a tick ago.
+        // Record from when the message may be a dead letter. That normally takes `RETRIES + 1` deliveries, but a broker
+        // crash may use up an attempt without a delivery. The time is backdated by one simulation tick, since the
+        // broker acted before the client saw it.
         if consumption.deliveries >= RETRIES {
             consumption
                 .failed_ms
@@ -252,7 +260,7 @@ impl Model {
     pub(super) fn check_may_arrive(&self, number: usize) {
         let message = &self.messages[number];
         assert!(
-            message.sends > 0,
+            message.effective_sends > 0,
             "message {number} was refused or recalled: {message:?}"
         );
         assert!(
@@ -265,7 +273,7 @@ impl Model {
     /// a commit.
     fn may_be_due(&self, message: &Message, at_ms: i64) -> bool {
         message.due_ms.is_some_and(|due_ms| {
-            let error_ms = if message.commits.is_empty() {
+            let error_ms = if message.transaction_will_commit.is_empty() {
                 self.clock_error_ms()
             } else {
                 0
@@ -292,15 +300,17 @@ impl Model {
     /// Whether deduplication may legitimately have missed a resend of this message.
     pub(super) fn may_arrive_twice(&self, message: &Message) -> bool {
         let since_ms = message.first_sent_ms;
-        // After a fault the deduplication window may still be loading, and a commit does not wait for it.
-        let is_in_doubt = !message.commits.is_empty() && !self.is_fault_free_since(since_ms);
+        // After a fault, the broker may still be reloading its deduplication window. The commit of a transaction does
+        // not wait for that, so it can store a duplicate.
+        let is_in_doubt =
+            !message.transaction_will_commit.is_empty() && !self.is_fault_free_since(since_ms);
         // The first copy may have expired or been removed, leaving nothing to match a resend against.
         let may_be_gone = since_ms <= self.expiry.stored_ms
             || self
                 .removals_since(message.topic, since_ms)
                 .next()
                 .is_some();
-        message.sends > 1 && (is_in_doubt || may_be_gone || message.may_be_recalled)
+        message.effective_sends > 1 && (is_in_doubt || may_be_gone || message.may_be_recalled)
     }
 
     /// Whether the message has to reach its topic.
@@ -332,11 +342,11 @@ impl Model {
         let message = &self.messages[number];
         let consumption = message.groups.get(group).copied().unwrap_or_default();
         let expired_ms = self.expiry.stored_ms;
-        // A replayed dead letter is owed again, unless the replayed copy may have expired.
+        // The dead letter was replayed, and the replayed copy cannot have expired, so it must be delivered again.
         if consumption.replayed_ms > Some(expired_ms) {
             return self.must_arrive(message);
         }
-        // A message on which the group's filter fails may be owed as a dead letter.
+        // If the group's filter fails on this message, the scenario may require it to become a dead letter.
         let is_dead_letter =
             group == FILTERED_GROUP && self.scenario.filter.makes_dead_letter(number);
         if consumption.is_finished || !is_dead_letter && !self.passes_filters(group, number) {

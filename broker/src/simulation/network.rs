@@ -1,5 +1,8 @@
 //! The in-memory network of the broker simulation, with its partitions. Brokers, name servers and clients are numbered
 //! nodes. It also stands in for the name servers, using their real master election code with simulated consensus.
+//!
+//! A broker *set* is a master and its slaves; a `Scenario` describes one. Brokers reach the network through
+//! `SimulatedPeers`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,12 +57,12 @@ pub(super) const CLIENTS: usize = NAME_SERVERS + 1;
 pub(super) struct Node {
     broker: Arc<Broker>,
     runtime: Handle,
-    /// The future that serves each connection, until it completes. They are owned here, because a runtime would drop
-    /// them in a nondeterministic order.
+    /// The future that serves each connection, or `None` once it has completed. The node owns them so that `close`
+    /// drops them in a fixed order; a runtime's order would make runs irreproducible.
     connections: Vec<Shared<Option<BoxFuture<'static, ()>>>>,
-    /// The futures that replicate the log to slaves. They are polled together, since a `watch` channel wakes tasks in
-    /// random order.
-    feeds: Shared<Vec<BoxFuture<'static, ()>>>,
+    /// The futures that replicate the log to slaves. They are polled together in a fixed order. As separate tasks, a
+    /// `watch` channel would wake them in random order.
+    replication_feeds: Shared<Vec<BoxFuture<'static, ()>>>,
 }
 
 impl Node {
@@ -68,7 +71,7 @@ impl Node {
             broker,
             runtime: Handle::current(),
             connections: Vec::new(),
-            feeds: Shared::new(Vec::new()),
+            replication_feeds: Shared::new(Vec::new()),
         }
     }
 
@@ -92,7 +95,7 @@ impl Node {
     }
 
     fn add_feed(&self, feed: BoxFuture<'static, ()>) {
-        let feeds = self.feeds.clone();
+        let feeds = self.replication_feeds.clone();
         feeds.get().push(feed);
         self.runtime.spawn(std::future::poll_fn(move |cx| {
             feeds
@@ -104,7 +107,7 @@ impl Node {
 
     pub(super) fn close(self) {
         let _entered = self.runtime.enter();
-        self.feeds.get().clear();
+        self.replication_feeds.get().clear();
         for serving in &self.connections {
             serving.get().take();
         }
@@ -127,7 +130,7 @@ pub(super) fn client_at(local_node: usize, network: &Shared<Network>) -> Client 
     };
     let config = ClientConfig {
         backoff_max: Duration::ZERO,
-        // Brokers always sign their requests, since the other broker set may require authentication.
+        // Brokers always sign their requests, since they may call a broker of another set that requires authentication.
         signer: (local_node != CLIENTS)
             .then(|| Arc::new(Credentials::new(INNER_ACCOUNT, PASSWORD)) as _),
         ..ClientConfig::default()
@@ -146,7 +149,7 @@ pub(super) struct Network {
     /// (from, to) pairs between which no bytes flow in that direction, on any connection.
     muted: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
-    stalled: Vec<Waker>,
+    stalled_readers: Vec<Waker>,
     /// The name servers' leader, as the server of the catalog (the cluster-wide metadata).
     pub(super) leader: CatalogServer,
     /// What the name servers know from the brokers' heartbeats.
@@ -154,11 +157,11 @@ pub(super) struct Network {
     /// The committed election state of each broker set: its master, epoch and in-sync members.
     sets: Sets,
     /// Decisions of the name servers' leader that are not committed yet.
-    pending: Vec<Decision>,
+    uncommitted_decisions: Vec<Decision>,
     /// The epoch whose master is asked to hand over its role.
     pub(super) handover_epoch: Option<i64>,
     /// Counts the replication connections, to give each a distinct source port.
-    pub(super) connections: u16,
+    pub(super) replication_connection_count: u16,
 }
 
 /// The node number in an address such as `broker:1`.
@@ -188,7 +191,7 @@ impl Network {
     pub(super) fn heal(&mut self) {
         self.blocked.clear();
         self.muted.clear();
-        self.stalled.drain(..).for_each(Waker::wake);
+        self.stalled_readers.drain(..).for_each(Waker::wake);
     }
 
     pub(super) fn is_fully_connected(&self) -> bool {
@@ -211,7 +214,7 @@ impl Network {
         let elected = self
             .scenarios
             .iter()
-            .find(|set| set.roles == Topology::Elected);
+            .find(|set| set.topology == Topology::Elected);
         elected.map_or("", |set| set.name)
     }
 
@@ -223,7 +226,7 @@ impl Network {
     }
 
     fn route_of(&self, set: &Scenario) -> BrokerData {
-        let master = if set.roles == Topology::Elected {
+        let master = if set.topology == Topology::Elected {
             self.elected_set().master
         } else {
             Some(0)
@@ -238,20 +241,21 @@ impl Network {
             (id_in_route, format!("broker:{}", set.first_node + id))
         };
         BrokerData {
-            broker_addrs: (0..set.roles.members()).map(member).collect(),
+            broker_addrs: (0..set.topology.members()).map(member).collect(),
             cluster: Some(CLUSTER.to_owned()),
             ..BrokerData::default()
         }
     }
 
     /// Runs one step of the name servers: computes new election decisions, or perhaps commits a pending one.
-    pub(super) fn elect(&mut self, rng: &mut Rng) {
-        if self.pending.is_empty() {
-            // The name servers have been listening since time 0, and unclean elections are off.
-            self.pending = self.heartbeats.news(&self.sets, now_ms(), 0, false);
+    pub(super) fn step_elections(&mut self, rng: &mut Rng) {
+        if self.uncommitted_decisions.is_empty() {
+            // Compute the decisions. The last two arguments say that heartbeats have been collected since time 0, and
+            // that unclean elections are off.
+            self.uncommitted_decisions = self.heartbeats.news(&self.sets, now_ms(), 0, false);
         } else if rng.bool() {
             // A decision that has become stale is rejected.
-            let _ = self.sets.apply(self.pending.remove(0));
+            let _ = self.sets.apply(self.uncommitted_decisions.remove(0));
         }
     }
 
@@ -384,7 +388,7 @@ impl Peers for SimulatedPeers {
     ) -> Call<RegistrationAnswer> {
         let master = self.scenario.first_node;
         let is_configured_slave =
-            self.scenario.roles != Topology::Elected && self.local_node != master;
+            self.scenario.topology != Topology::Elected && self.local_node != master;
         self.ask_name_servers(|network| RegistrationAnswer {
             has_catalog: network.leader.has_catalog(),
             accepts_incremental: true,
@@ -464,12 +468,14 @@ impl Peers for SimulatedPeers {
             return ready_call(Ok(None));
         }
         let answer = network.handle_heartbeat(report);
-        // The broker asks for quick failover. Its node number serves as the id of the watched connection.
+        // The broker asks for quick failover, for which the name servers watch its heartbeat connection. The node
+        // number serves as that connection's id.
         if let Some(ms) = extras.allowed_silence_ms.filter(|_| answer.is_ok()) {
             network.heartbeats.watch(report, ms, self.local_node as u64);
         }
         ready_call(answer.map(|mut header| {
             let set = network.elected_set();
+            // Evaluate the health data in the heartbeat, which may require a master to step down.
             header.step_down |= minimq_namesrv::internal::examine(
                 &mut network.heartbeats,
                 report,
@@ -513,8 +519,8 @@ impl Peers for SimulatedPeers {
         };
         let port = {
             let mut network = self.network.get();
-            network.connections += 1;
-            network.connections
+            network.replication_connection_count += 1;
+            network.replication_connection_count
         };
         let peer = ([127, 0, 0, 1 + self.local_node as u8], port).into();
         let opened = std::future::ready(Ok(link(server_end, (slave, master_node))));
@@ -586,7 +592,7 @@ impl AsyncRead for Link {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if !self.network.get().carries(self.ends, self.incoming) {
-            self.network.get().stalled.push(cx.waker().clone());
+            self.network.get().stalled_readers.push(cx.waker().clone());
             return Poll::Pending;
         }
         Pin::new(&mut self.pipe).poll_read(cx, buffer)

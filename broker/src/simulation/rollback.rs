@@ -19,7 +19,7 @@ pub(super) fn run(mut world: World) {
 /// host that has none.
 fn roll_back(set: &mut SimulatedSet) {
     if let Some(id) = set.pick_victim().filter(|_| set.has_three_copies())
-        && let Some(snapshot) = set.hosts[id].snapshot.take()
+        && let Some(snapshot) = set.hosts[id].disk_snapshot.take()
     {
         // Sometimes kill all brokers, so that no other can become master before the restored host returns.
         let kills_all = set.rng.bool() && set.hosts.iter().all(|host| !host.has_small_disk);
@@ -38,7 +38,11 @@ fn roll_back(set: &mut SimulatedSet) {
         set.log_event(format!("{id} is killed, and its disk is rolled back"));
         set.hosts[id].start();
     }
-    for host in set.hosts.iter_mut().filter(|host| host.snapshot.is_none()) {
-        host.snapshot = Some(disk_after_kill(&host.disk));
+    for host in set
+        .hosts
+        .iter_mut()
+        .filter(|host| host.disk_snapshot.is_none())
+    {
+        host.disk_snapshot = Some(disk_after_kill(&host.disk));
     }
 }

@@ -83,22 +83,23 @@ pub(super) struct Scenario {
     pub(super) name: &'static str,
     /// Whether this set gets the topics only after groups have begun to consume them on the other set.
     pub(super) joins_later: bool,
-    /// The network node of this set's broker 0.
+    /// The index, in the simulated network, of this set's first broker.
     pub(super) first_node: usize,
-    pub(super) roles: Topology,
-    pub(super) flushes_each_change: bool,
+    pub(super) topology: Topology,
+    pub(super) uses_sync_flush: bool,
     pub(super) access: Access,
     pub(super) uses_archive: bool,
     /// Whether the name servers hold a catalog (cluster-wide metadata) that the set follows.
     pub(super) has_catalog: bool,
     /// Whether brokers wait indefinitely for the catalog before they serve (`catalogWaitMillis=-1`).
     pub(super) waits_for_catalog: bool,
-    /// A bit mask from which each start of a broker takes its `quickFailover` setting.
-    pub(super) quick_starts: u16,
+    /// Random bits. Each start of a broker takes one of them as its `quickFailover` setting.
+    pub(super) quick_failover_bits: u16,
     /// The number of queues with which a topic is created.
-    pub(super) first_queues: i32,
+    pub(super) initial_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,
+    /// The filter of the consumers that use POP.
     pub(super) receive_selector: Selector,
     pub(super) filter: FilterModule,
 }
@@ -106,50 +107,50 @@ pub(super) struct Scenario {
 impl Scenario {
     /// Chooses one set, or two sets of which at least one is a standalone master.
     pub(super) fn choose_all(rng: &mut Rng) -> Vec<Self> {
-        let mut roles = vec![match rng.u8(..8) {
+        let mut topologies = vec![match rng.u8(..8) {
             0 => Topology::SyncMasterAndSlave,
             1 => Topology::AsyncMasterAndSlave,
             2 | 3 => Topology::LoneMaster,
             _ => Topology::Elected,
         }];
         if rng.u8(..3) == 0 {
-            roles.insert(rng.usize(..2), Topology::LoneMaster);
+            topologies.insert(rng.usize(..2), Topology::LoneMaster);
         }
         let mut selector = || {
             rng.choice([Selector::All, Selector::Tags, Selector::Sql])
                 .unwrap()
         };
         let (pull_selector, receive_selector) = (selector(), selector());
-        let filter = FilterModule::choose(rng);
+        let filter = FilterModule::random(rng);
         let choose = |index: usize| {
             let max_queues = rng.choice([1, 2, 4, 8]).unwrap();
             Self {
                 name: ["a", "b"][index],
                 joins_later: index > 0,
-                first_node: index * roles[0].members(),
-                roles: roles[index],
-                flushes_each_change: rng.bool(),
+                first_node: index * topologies[0].members(),
+                topology: topologies[index],
+                uses_sync_flush: rng.bool(),
                 access: rng
                     .choice([Access::WhiteList, Access::Users, Access::Open])
                     .unwrap(),
                 uses_archive: rng.bool(),
                 // Only a single set gets a catalog, because the simulated clients assume that sets do not share
                 // settings.
-                has_catalog: roles.len() == 1 && rng.clone().fork().u8(..3) == 0,
+                has_catalog: topologies.len() == 1 && rng.clone().fork().u8(..3) == 0,
                 waits_for_catalog: false,
-                quick_starts: {
+                quick_failover_bits: {
                     // Cloning leaves the main random sequence unchanged. The OR sets three quarters of the bits.
                     let mut rng = rng.clone().fork();
                     rng.u16(..) | rng.u16(..)
                 },
-                first_queues: rng.i32(1..=max_queues),
+                initial_queues: rng.i32(1..=max_queues),
                 max_queues,
                 pull_selector,
                 receive_selector,
                 filter,
             }
         };
-        (0..roles.len()).map(choose).collect()
+        (0..topologies.len()).map(choose).collect()
     }
 
     /// Chooses two sets that can share a catalog.
@@ -173,6 +174,6 @@ impl Scenario {
 
     /// Whether acknowledged messages survive a power cut through synchronous flush alone, without replicas.
     pub(super) fn relies_on_flush(&self) -> bool {
-        self.roles == Topology::LoneMaster && self.flushes_each_change
+        self.topology == Topology::LoneMaster && self.uses_sync_flush
     }
 }

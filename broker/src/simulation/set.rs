@@ -33,7 +33,7 @@ pub(super) struct SimulatedSet {
     pub(super) archive: Shared<ArchiveAudit>,
     /// The broker that was last seen as master.
     last_master: Weak<Broker>,
-    /// Random healing leaves network partitions in place until this time.
+    /// The simulation heals faults at random, but no network partition before this time.
     pub(super) heals_after_ms: i64,
     ticks: u32,
 }
@@ -44,7 +44,7 @@ impl SimulatedSet {
         let model = Shared::new(Model::new(scenario));
         let archive = Shared::new(ArchiveAudit::new(&scenario));
         let host = |id| Host::new(id, network.clone(), model.clone(), archive.clone());
-        let mut hosts = Vec::from_iter((0..scenario.roles.members()).map(host));
+        let mut hosts = Vec::from_iter((0..scenario.topology.members()).map(host));
         hosts.iter_mut().for_each(Host::start);
         Self {
             scenario,
@@ -67,7 +67,7 @@ impl SimulatedSet {
     /// The running master that the name servers have elected. It may not accept writes yet, but can already confirm its
     /// predecessor's records.
     fn elected_master(&self) -> Option<&Host> {
-        if self.scenario.roles != Topology::Elected {
+        if self.scenario.topology != Topology::Elected {
             return None;
         }
         let id = self.network.get().elected_set().master?;
@@ -92,7 +92,7 @@ impl SimulatedSet {
         let master = masters.next();
         assert!(masters.next().is_none(), "two masters take messages");
         let mut model = self.model.get();
-        let former = std::mem::replace(&mut model.master, master.map(|host| host.id));
+        let former_master = std::mem::replace(&mut model.master, master.map(|host| host.id));
         // Pauses, a changed or missing master, and slow or full disks count as ongoing faults, which relax some of the
         // model's checks.
         for host in self.hosts.iter().filter(|host| host.stall.is_some()) {
@@ -100,7 +100,9 @@ impl SimulatedSet {
             model.last_fault_ms = now_ms();
         }
         let has_slow_disk = self.hosts.iter().any(|host| host.syncs.is_slow());
-        if former != model.master || has_slow_disk || master.is_none_or(|host| host.has_small_disk)
+        if former_master != model.master
+            || has_slow_disk
+            || master.is_none_or(|host| host.has_small_disk)
         {
             model.last_fault_ms = now_ms();
         }
@@ -111,9 +113,10 @@ impl SimulatedSet {
         if let Some(master) = master.or_else(|| self.elected_master()) {
             self.last_master = Arc::downgrade(master.broker());
         }
-        // Audit the archive from the last known master's log, even after it has stopped accepting writes for a
-        // handover. Its slaves still confirm its last uploads, so it may delete log files before the successor's log
-        // shows those uploads.
+        // The audit of the archive (tiered storage) learns of uploads from a master's log. Keep reading the last
+        // master's log even after it has stopped accepting writes for a handover. Its last uploads still get confirmed,
+        // so it may delete the log files that they cover. The audit must know of those uploads by then, but the
+        // successor's log may not show them yet.
         let is_last_master =
             |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
         if let Some(host) = self.hosts.iter().find(is_last_master) {

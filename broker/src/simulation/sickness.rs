@@ -1,5 +1,6 @@
 //! Gray failures for the broker simulation: machines that keep running, but with slow or hung disks, or with links that
-//! work in one direction only.
+//! work in one direction only. Each function in `FAULTS` injects one such failure into a broker set (a master and its
+//! slaves).
 
 mod episodes;
 
@@ -16,7 +17,13 @@ use super::now_ms;
 use super::set::SimulatedSet;
 use super::world::World;
 
-const FAULTS: [Fault; 5] = [slow_down, slow_down_all, hang, block_ports, mute];
+const FAULTS: [Fault; 5] = [
+    slow_down_one_disk,
+    slow_down_all_disks,
+    hang_one_disk,
+    block_ports,
+    drop_one_direction,
+];
 /// The default of `syncFlushTimeout`.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -77,7 +84,7 @@ pub(super) fn run(mut world: World) {
     world.run_elected_set(&FAULTS);
 }
 
-fn slow_down(set: &mut SimulatedSet) {
+fn slow_down_one_disk(set: &mut SimulatedSet) {
     let Some(host) = set.pick_victim() else {
         return;
     };
@@ -89,7 +96,7 @@ fn slow_down(set: &mut SimulatedSet) {
     set.hosts[host].syncs.slow_down(delay, for_ms);
 }
 
-fn slow_down_all(set: &mut SimulatedSet) {
+fn slow_down_all_disks(set: &mut SimulatedSet) {
     let (delay_ms, for_ms) = (set.rng.u64(50..4_000), set.rng.i64(1_000..5_000));
     set.log_event(format!("all syncs take {delay_ms} ms for {for_ms} ms"));
     for host in &mut set.hosts {
@@ -98,7 +105,7 @@ fn slow_down_all(set: &mut SimulatedSet) {
     }
 }
 
-fn hang(set: &mut SimulatedSet) {
+fn hang_one_disk(set: &mut SimulatedSet) {
     let Some(host) = set.pick_victim() else {
         return;
     };
@@ -119,13 +126,14 @@ fn block_ports(set: &mut SimulatedSet) {
 
 fn block_ports_of(set: &SimulatedSet, host: usize) {
     let node = set.hosts[host].node();
+    // Brokers have the network node ids below `NAME_SERVERS`.
     for other in (0..NAME_SERVERS).filter(|other| *other != node) {
         set.network.get().block(other, node);
     }
 }
 
 /// Drops the traffic from one broker to another, in that direction only.
-fn mute(set: &mut SimulatedSet) {
+fn drop_one_direction(set: &mut SimulatedSet) {
     let Some(from) = set.pick_victim() else {
         return;
     };

@@ -1,6 +1,6 @@
 //! Compares a broker's metadata tables (topics, groups, offsets and so on) in the simulation: between replicas, and
-//! with tables rebuilt from a snapshot. Each table is read directly, because comparing snapshots would miss whatever
-//! the snapshot code omits.
+//! with tables rebuilt from a *snapshot*, the list of changes with which the broker persists them all. The comparison
+//! goes table by table, because comparing two snapshots would miss a table that the snapshot code omits.
 
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use crate::selector::registered::RegisteredFilters;
 use crate::state::{Change, Step, Tables};
 
 /// Renders the tables as sorted lines, leaving out whatever may differ between replicas.
-pub(super) fn content_of(tables: &Tables) -> Vec<String> {
-    // No `..`, so that the compiler demands each new table here. SQL filters are local to each broker.
+pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
+    // The pattern has no `..`, so a new table fails to compile until it is handled here. SQL filters are left out,
+    // because they are local to each broker.
     let Tables {
         topics,
         low_watermarks,
@@ -74,7 +75,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
             topic,
             mut steps,
         } => {
-            // Only the master knows the client for which it renews a message's invisible time.
+            // Clear `holder`, the consumer that has these unacknowledged POP messages: only the master knows it.
             for (_, step) in &mut steps {
                 if let Step::AddPending(_, run) = step {
                     run.holder = 0;
@@ -90,14 +91,14 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
 
 /// Checks that applying a snapshot to empty tables reproduces all tables.
 pub(super) fn check_snapshot(tables: &Tables) {
-    let built = Tables::empty(Arc::new(RegisteredFilters::unsaved()));
-    // Use small limits, so that large entries are split into parts.
+    let rebuilt = Tables::empty(Arc::new(RegisteredFilters::unsaved()));
+    // Allow only 3 queues and 256 module bytes per change, so that large entries are split into parts.
     tables
         .snapshot(3, 256)
         .flatten()
-        .for_each(|change| built.apply(change));
+        .for_each(|change| rebuilt.apply(change));
     let content_with_filters = |tables: &Tables| {
-        let mut content = content_of(tables);
+        let mut content = render_tables(tables);
         content.extend(
             tables
                 .filters
@@ -110,7 +111,7 @@ pub(super) fn check_snapshot(tables: &Tables) {
     };
     assert_same(
         &content_with_filters(tables),
-        &content_with_filters(&built),
+        &content_with_filters(&rebuilt),
         "the tables and their snapshot",
     );
 }

@@ -1,6 +1,9 @@
 //! The main loop of the broker simulation. `World` owns the network, the broker sets (each a master with its slaves)
 //! and the actors (simulated clients), and advances them in ticks. A run applies a random workload with faults, heals
 //! the faults, and waits until each consumer group has all its messages.
+//!
+//! Each set has a *scenario* (its random configuration), *hosts* (its simulated machines), a *model* of what clients
+//! may expect, and an *audit* that checks its commit log. Sets and hosts are passed by index.
 
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ use super::{HAS_PANICKED, Shared, ageing, archive, faults, log_event, now_ms};
 
 /// The tick length during fault injection. Whatever a connection sends within one tick arrives in one read.
 pub(super) const BUSY_TICK: Duration = Duration::from_millis(50);
-const BUSY_TICKS: u32 = 320;
+const BUSY_TICK_COUNT: u32 = 320;
 /// The tick length before and after fault injection, when brokers mostly wait for an election or for delayed messages.
 pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
 /// The timeout for any wait while no faults are injected.
@@ -32,10 +35,10 @@ pub(super) struct World {
     pub(super) rng: Rng,
     /// Runs the actors, which outlive the brokers that they call.
     pub(super) runtime: Runtime,
-    pool: minimq_remoting::Client,
+    connection_pool: minimq_remoting::Client,
     pub(super) network: Shared<Network>,
     pub(super) sets: Vec<SimulatedSet>,
-    pub(super) tick: Duration,
+    pub(super) tick_length: Duration,
 }
 
 impl World {
@@ -47,12 +50,13 @@ impl World {
         let runtime = paused_runtime();
         network.get().leader.runtime = Some(runtime.handle().clone());
         Self {
-            pool: runtime.block_on(async { network::client_at(network::CLIENTS, &network) }),
+            connection_pool: runtime
+                .block_on(async { network::client_at(network::CLIENTS, &network) }),
             rng: Rng::with_seed(seed).fork(),
             runtime,
             network,
             sets: Vec::new(),
-            tick: QUIET_TICK,
+            tick_length: QUIET_TICK,
         }
     }
 
@@ -70,6 +74,7 @@ impl World {
 
     /// Runs one set with an elected master under frequent file corruption, and checks that all records are repaired.
     pub(super) fn run_with_corruption(mut self) {
+        // The fault is listed six times, so that it is chosen more often.
         self.run_elected_set(&[faults::corrupt_file as Fault; 6]);
         self.poll_until_done(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
@@ -81,7 +86,7 @@ impl World {
     /// Draws scenarios until one has a single set with an elected master, and runs it with additional faults.
     pub(super) fn run_elected_set(&mut self, extra_faults: &[Fault]) {
         let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
-            .find(|all| matches!(all[..], [only] if only.roles == Topology::Elected));
+            .find(|all| matches!(all[..], [only] if only.topology == Topology::Elected));
         self.run_workload_with_faults(scenarios.unwrap(), extra_faults);
     }
 
@@ -96,23 +101,24 @@ impl World {
         for scenario in scenarios {
             self.add_set(scenario);
         }
-        // Wait until the last set has a master. Its first election would otherwise use up most of its time under load.
+        // Wait until the last set has a master (`poll_until_done` does that before calling the closure). Otherwise its
+        // first election would take up most of the workload phase.
         self.poll_until_done(self.sets.len() - 1, |_| None);
         self.finish_set_up(0);
-        self.tick = BUSY_TICK;
+        self.tick_length = BUSY_TICK;
         let actors = actors::choose(&mut self.rng);
         let mut faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
         faults.extend(extra_faults);
         if self
             .sets
             .iter()
-            .any(|set| set.scenario.roles == Topology::Elected)
+            .any(|set| set.scenario.topology == Topology::Elected)
         {
             faults.extend(faults::ELECTION_FAULTS);
         }
         // A second set gets work only from this tick on, like a set that is added to a running cluster.
-        let second_set_start_tick = self.rng.u32(..BUSY_TICKS / 2);
-        for tick in 0..BUSY_TICKS {
+        let second_set_start_tick = self.rng.u32(..BUSY_TICK_COUNT / 2);
+        for tick in 0..BUSY_TICK_COUNT {
             let set = if tick < second_set_start_tick {
                 0
             } else {
@@ -125,11 +131,11 @@ impl World {
             self.tick();
         }
         self.sets.iter_mut().for_each(faults::heal_all);
-        self.tick = QUIET_TICK;
-        // Finish the second set first. That tests consumer groups that arrive there before it has learned of them from
-        // the first set.
+        self.tick_length = QUIET_TICK;
+        // Finish the second set first. This tests a consumer group that starts reading there before the second set has
+        // learned that the group already reads the topic at the first.
         for set in (0..self.sets.len()).rev() {
-            self.finish(set);
+            self.run_final_checks(set);
         }
     }
 
@@ -141,6 +147,7 @@ impl World {
         ));
     }
 
+    /// Repeats the `SET_UP` actor until the set is ready for the workload.
     pub(super) fn finish_set_up(&mut self, set: usize) {
         self.poll_until_done(set, |world| {
             world.start_at_master(set, actors::SET_UP);
@@ -173,7 +180,7 @@ impl World {
         host: usize,
     ) -> impl Future<Output = Option<Client>> + use<> {
         Client::connect(
-            self.pool.clone(),
+            self.connection_pool.clone(),
             self.sets[set].model.clone(),
             self.rng.fork(),
             host,
@@ -229,11 +236,11 @@ impl World {
 
     /// Advances the simulation by one tick: runs the actors, the name servers' elections, and then the brokers.
     pub(super) fn tick(&mut self) {
-        let tick = self.tick;
+        let tick = self.tick_length;
         self.runtime
             .block_on(async { tokio::time::sleep(tick).await });
         SIMULATED.set(Some(boot_time() + tick));
-        self.network.get().elect(&mut self.rng);
+        self.network.get().step_elections(&mut self.rng);
         self.sets.iter_mut().for_each(|set| set.tick(tick));
         if HAS_PANICKED.get() {
             std::panic::resume_unwind(Box::new("a task has panicked"));
@@ -265,9 +272,9 @@ impl World {
         }
     }
 
-    /// Runs a set's final checks: every owed message must be delivered, and its users, archive and metadata snapshot
-    /// must be right.
-    pub(super) fn finish(&mut self, set: usize) {
+    /// Runs a set's final checks: every message that the model expects must be delivered, and the set's users, archive
+    /// and metadata snapshot must be correct.
+    pub(super) fn run_final_checks(&mut self, set: usize) {
         self.finish_set_up(set);
         if self.rng.u8(..4) == 0 {
             faults::fill_disk_until_cleaned(self, set);
@@ -282,13 +289,15 @@ impl World {
                 .unmet_expectation(&model)
                 .or_else(|| model.unmet_expectation())
         });
-        let Scenario { roles, access, .. } = self.sets[set].scenario;
+        let Scenario {
+            topology, access, ..
+        } = self.sets[set].scenario;
         // Check the users' logins after the master has been replaced by a broker with an empty disk.
-        if roles == Topology::Elected && access == Access::Users {
+        if topology == Topology::Elected && access == Access::Users {
             faults::replace_master(self, set);
         }
         self.retry_at_master(set, actors::log_in_all);
-        archive::finish(self, set);
+        archive::settle_and_verify(self, set);
         self.sets[set].check_snapshot();
     }
 }

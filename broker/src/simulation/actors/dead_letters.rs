@@ -28,13 +28,15 @@ impl Client {
             queue_id: 0,
         };
         let pulled = self.pull_at(reader, offset, ConsumeStyle::Reliable).await?;
+        // Each simulated message is identified by its sequence number.
         for number in pulled.records.iter().filter_map(number_of) {
-            self.model.get().consumption(group, number).is_finished = true;
+            self.model.get().consumption_mut(group, number).is_finished = true;
         }
         Some(pulled)
     }
 }
 
+/// Reads the group's whole dead-letter queue, unless another actor is reading it.
 pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> {
     let _guard = client.try_lock(&name::dlq_topic(group))?;
     let mut pulled = client.pull_dead_letters(group, 0).await?;
@@ -70,7 +72,7 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
     };
     client.model.get().replayed.insert(group);
     let started_ms = now_ms();
-    let deliveries_before = client.model.get().consumption(group, number).deliveries;
+    let deliveries_before = client.model.get().consumption_mut(group, number).deliveries;
     let answer = client
         .call_with_header(request::HANDLE_DEAD_LETTERS, &header)
         .await
@@ -84,9 +86,9 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
     // already arrived during the call.
     if count > 0
         && model.passes_filters(group, number)
-        && model.consumption(group, number).deliveries == deliveries_before
+        && model.consumption_mut(group, number).deliveries == deliveries_before
     {
-        model.consumption(group, number).replayed_ms = Some(started_ms);
+        model.consumption_mut(group, number).replayed_ms = Some(started_ms);
     }
     Some(())
 }

@@ -34,7 +34,7 @@ macro_rules! actor {
     };
 }
 
-/// The actors, each with its weight. A seed uses about two thirds of them.
+/// The actors, each with its relative frequency. Each simulation run (seed) uses a random two thirds of them.
 const ALL: &[(Actor, usize)] = &[
     (SEND, 2),
     (actor!(producers::send_again), 3),
@@ -61,7 +61,7 @@ const ALL: &[(Actor, usize)] = &[
 
 pub(super) const SEND: Actor = actor!(producers::send);
 const CHANGE_USERS: Actor = actor!(users::change);
-/// Creates the topics and groups. It is restarted until it has succeeded on the broker set.
+/// Creates the topics and groups. The simulation reruns this actor until it has succeeded.
 pub(super) const SET_UP: Actor = actor!(operators::set_up);
 /// Actors that run repeatedly after fault injection has ended, until all expected messages are delivered.
 pub(super) const FINAL_ACTORS: &[Actor] = &[actor!(transactions::answer_checks), actor!(drain)];
@@ -103,12 +103,13 @@ impl ConsumeStyle {
     }
 }
 
-/// Lets each group consume the topics from which it must still get messages. Groups that have mixed pulls and receives
-/// (POP) now use only one of the two.
+/// Lets each group consume the topics from which it must still get messages. `PULL_GROUP` pulls. `FILTERED_GROUP` and
+/// `RECREATED_GROUP`, which have mixed pulls and receives (POP) so far, now use only one of the two. All others
+/// receive.
 async fn drain(mut client: Client) -> Option<()> {
     let model = client.model.clone();
     let model = model.get();
-    // An arbitrary choice that stays the same on each call, since no more messages are sent.
+    // A coin flip that gives the same result on each call, since the number of messages no longer changes.
     let prefers_pulls = model.messages.len().is_multiple_of(2);
     for group in GROUPS {
         for topic in TOPICS {

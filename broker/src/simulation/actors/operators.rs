@@ -44,8 +44,9 @@ pub(super) struct OperatorState {
     pub(super) deletion_lock: Arc<RwLock<()>>,
     /// The latest time at which a deletion of `RECREATED_GROUP` may have removed its offsets.
     pub(super) group_deleted_ms: i64,
-    /// The values that each setting may have: the last acknowledged one, and later ones that were not refused.
-    settings: BTreeMap<&'static str, Vec<i64>>,
+    /// The values that each setting may have now: the last acknowledged one, and those of later writes whose outcome is
+    /// unknown.
+    possible_values: BTreeMap<&'static str, Vec<i64>>,
 }
 
 /// Builds a request that creates or updates a group. `setting` is an arbitrary value that can be read back.
@@ -119,7 +120,7 @@ impl Client {
     }
 
     /// Deletes or purges a topic, and records the attempt in the model.
-    async fn remove(&self, topic: &'static str, scope: RemovalScope) -> Outcome {
+    async fn delete_or_purge(&self, topic: &'static str, scope: RemovalScope) -> Outcome {
         let purge = Command::request(request::PURGE_TOPIC);
         let request = match scope {
             RemovalScope::Everything => Command::request(request::DELETE_TOPIC_IN_BROKER),
@@ -143,21 +144,22 @@ impl Client {
             "the removal of {scope:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
-        // Extend the period in which an unanswered, forwarded deletion may take effect. The master may get it one
-        // simulation tick after the slave has failed, and a new master holds requests until it has loaded the catalog.
-        let late_ms = match outcome {
+        // A forwarded deletion that got no answer may still take effect later, so record a later end time. With a
+        // catalog, a new master may hold the request until it has loaded the catalog. Without one, the request may
+        // reach the master one simulation tick after the slave has failed.
+        let max_delay_ms = match outcome {
             Outcome::Unknown if is_forwarded && self.scenario.has_catalog => CATALOG_WAIT_MS,
             Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
             _ => 0,
         };
-        removal.answered_ms = Some(now_ms() + late_ms);
+        removal.answered_ms = Some(now_ms() + max_delay_ms);
         removal.outcome = outcome;
         outcome
     }
 
-    /// Reads a setting and writes a new value. If a master answered, checks that earlier writes allow the value read.
-    /// Settings start at 0.
-    async fn change_setting(
+    /// Reads a setting and writes a new value. If a master answered the read, asserts that the value is one that the
+    /// model considers possible. Settings start at 0.
+    async fn verify_and_change_setting(
         &self,
         name: &'static str,
         read: Command,
@@ -174,7 +176,7 @@ impl Client {
         let possible = model
             .actor_state
             .operators
-            .settings
+            .possible_values
             .entry(name)
             .or_insert(vec![0]);
         assert!(
@@ -196,7 +198,7 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
     let _guard = client
         .try_lock("topics")
         .filter(|_| !client.model.get().is_set_up)?;
-    let queues = client.scenario.first_queues;
+    let queues = client.scenario.initial_queues;
     let mut requests = Vec::from(TOPICS.map(|topic| client.topic_request(topic, queues)));
     requests.extend(
         GROUPS
@@ -205,8 +207,8 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
             .map(|group| group_request(group, 0)),
     );
     client.call_all(requests).await?;
-    // Start each group at offset 0. A broker set that joins later gets no offsets: it must learn of the groups from the
-    // first set.
+    // Start each group at offset 0. Skip this if the scenario adds this broker set (a master and its slaves) to a
+    // running cluster: it must then learn of the groups from the existing set.
     if !client.scenario.joins_later {
         let commit_zero = |group| {
             QueueReader {
@@ -235,8 +237,10 @@ pub(super) async fn change_topic(mut client: Client) -> Option<()> {
             .operators
             .deletion_lock
             .clone();
-        let _stopped = deletion.write().await;
-        client.remove(topic, RemovalScope::Everything).await;
+        let _consumers_paused = deletion.write().await;
+        client
+            .delete_or_purge(topic, RemovalScope::Everything)
+            .await;
         // Half of the time, leave the topic deleted.
         client.rng.bool().then_some(())?;
     }
@@ -255,7 +259,7 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
     if !client.one_in(3) {
         let before_ms = now_ms() - client.rng.i64(0..10_000);
         client
-            .remove(topic, RemovalScope::ArrivedBefore(before_ms))
+            .delete_or_purge(topic, RemovalScope::ArrivedBefore(before_ms))
             .await;
         return Some(());
     }
@@ -263,11 +267,11 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
     let last_acknowledged_offset = client
         .model
         .get()
-        .receipts
+        .acknowledged_sends
         .iter()
         .map(|receipt| receipt.log_offset)
         .max()?;
-    if client.remove(topic, RemovalScope::Arrived).await == Outcome::Acknowledged {
+    if client.delete_or_purge(topic, RemovalScope::Arrived).await == Outcome::Acknowledged {
         client
             .model
             .get()
@@ -306,7 +310,7 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
             .which_broker_when_consume_slowly
     };
     client
-        .change_setting(WATCHED_GROUP, read, parse_value, |value| {
+        .verify_and_change_setting(WATCHED_GROUP, read, parse_value, |value| {
             group_request(WATCHED_GROUP, value)
         })
         .await
@@ -327,7 +331,7 @@ pub(super) async fn change_account_quota(client: Client) -> Option<()> {
             .with_ext("attributes", &format!("+send.rate={value}"))
     };
     client
-        .change_setting(
+        .verify_and_change_setting(
             ACCOUNT,
             Command::request(request::GET_QUOTAS),
             parse_value,

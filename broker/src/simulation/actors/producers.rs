@@ -1,6 +1,7 @@
 //! The producer actors (client tasks) of the broker simulation: plain, delayed, timed and priority sends, resends, and
-//! recalls of timers. They record each outcome in the model, which decides whether a message must, may or must not be
-//! delivered. `None` means that an actor gave up.
+//! recalls (cancellations) of timed messages, or "timers". They record each outcome in the *model*, the test's record
+//! of whether each message must, may or must not be delivered. An actor returns `None` if it ends early, as after a
+//! failed request.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -15,7 +16,9 @@ use minimq_protocol::sys_flag::message as message_flag;
 
 use crate::simulation::client::Client;
 use crate::simulation::host::{DELAY_LEVELS_MS, START_MS};
-use crate::simulation::model::{DEDUP_TOPIC, Message, NUMBER_PROPERTY, Outcome, Receipt, TOPICS};
+use crate::simulation::model::{
+    AcknowledgedSend, DEDUP_TOPIC, Message, NUMBER_PROPERTY, Outcome, TOPICS,
+};
 use crate::simulation::now_ms;
 use crate::simulation::scenario::Selector;
 
@@ -121,8 +124,8 @@ impl Client {
             ..
         } = *draft;
         let (model, started_ms) = (self.model.clone(), now_ms());
-        // `sends` counts the attempts that may have stored the message. A refusal or a recall takes one back.
-        model.get().messages[number].sends += 1;
+        // `effective_sends` counts the attempts that may have stored the message. A refusal or a successful recall decrements it.
+        model.get().messages[number].effective_sends += 1;
         self.log_event(format!(
             "message {number} is sent to {topic} with {:.120}",
             format!("{:?}", draft.properties)
@@ -133,15 +136,16 @@ impl Client {
             let mut model = model.get();
             model.log_event(format!("message {number} is {:?}", answer.outcome()));
             let message = &mut model.messages[number];
-            message.sends -= usize::from(answer.outcome() == Outcome::Refused);
+            message.effective_sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
-            // The acknowledgement is a promise to deliver the message, unless its transaction will roll back.
+            // After an acknowledgement the broker must deliver the message, unless its transaction will roll back.
+            // `promise` records that, with the time span in which it was stored.
             if commits != Some(false) {
                 message.promise = Some(started_ms..=now_ms());
             }
             let header: SendMessageResponse<'_> = answer.header().unwrap();
             let log_offset = header.msg_id.parse::<OffsetId>().unwrap().physical_offset;
-            model.receipts.push(Receipt {
+            model.acknowledged_sends.push(AcknowledgedSend {
                 log_offset,
                 answered_ms: now_ms(),
             });
@@ -163,7 +167,8 @@ impl Client {
         attempt.await
     }
 
-    /// Picks a recent message of the deduplicating topic, preferring those that were never acknowledged.
+    /// Picks a recent message of the deduplicating topic. Half of the time, considers only those without a promise of
+    /// delivery.
     fn recent_draft(&mut self) -> Option<Draft> {
         let only_unacknowledged = self.rng.bool();
         let model = self.model.get();
@@ -279,7 +284,7 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         let message = &mut client.model.get().messages[number];
         message.promise = None;
         message.may_be_recalled = true;
-        message.sends -= usize::from(outcome == Outcome::Acknowledged);
+        message.effective_sends -= usize::from(outcome == Outcome::Acknowledged);
     }
     resend?.await.map(drop)
 }

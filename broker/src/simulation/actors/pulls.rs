@@ -1,6 +1,9 @@
 //! The pull consumers of the broker simulation. Like standard RocketMQ consumers they pull, commit offsets, and send
 //! failed messages back for a retry. Each delivery is checked against the model (the expected state). `None` means that
 //! a consumer gave up, for example after a failed request.
+//!
+//! A `Flaky` consumer fails some messages at random, and a `Reliable` one fails none. Meanwhile a simulated operator
+//! deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`.
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{ConsumerData, FullTopic, HeartbeatData, SubscriptionData};
@@ -82,7 +85,7 @@ impl Client {
             if !starts_at_end(group, topic) {
                 return Some(0);
             }
-            // Standard consumers query the max offset only from a master.
+            // Give up on a slave: standard consumers query the max offset only from a master.
             was_at_master.then_some(())?;
             self.log_event(format!("{group} starts at the end of queue {queue_id}"));
             let end = GetMaxOffsetRequest {
@@ -165,16 +168,16 @@ impl Client {
         let mut offset = self.start_offset(reader).await?;
         loop {
             let pulled = self.pull_at(reader, offset, style).await?;
-            // An operator may have committed `BEYOND_THE_END`, an offset that no queue reaches. If the group was
-            // deleted since that offset was read, the broker treats the pull as a seek to the end. Give up, because
-            // committing the result would skip messages.
+            // The simulated operator sometimes commits `BEYOND_THE_END`, an offset that no queue reaches, and this
+            // consumer has started from it. If the group has been deleted since, the broker no longer knows that offset
+            // as the group's, and answers with the end of the queue. Committing that would skip messages, so give up.
             if offset == BEYOND_THE_END
                 && self.model.get().actor_state.operators.group_deleted_ms >= started_ms
             {
                 return None;
             }
             for record in &pulled.records {
-                self.handle(reader, record, style).await?;
+                self.process_delivery(reader, record, style).await?;
             }
             offset = pulled.next_offset;
             self.log_event(format!(
@@ -195,22 +198,25 @@ impl Client {
 
     /// Records a delivery in the model. A flaky consumer sometimes fails to process the message, and sends it back for
     /// a retry.
-    async fn handle(
+    async fn process_delivery(
         &mut self,
         QueueReader { group, topic, .. }: QueueReader<'_>,
         record: &MessageView,
         style: ConsumeStyle,
     ) -> Option<()> {
-        let number = self.model.get().record_delivery(group, record);
+        let message_number = self.model.get().record_delivery(group, record);
         // A message that has failed once is likely to fail again.
-        let odds = if record.reconsume_times() > 0 { 2 } else { 4 };
-        if style == ConsumeStyle::Reliable || !self.one_in(odds) {
-            self.model.get().consumption(group, number).is_finished = true;
+        let fails_one_in = if record.reconsume_times() > 0 { 2 } else { 4 };
+        if style == ConsumeStyle::Reliable || !self.one_in(fails_one_in) {
+            self.model
+                .get()
+                .consumption_mut(group, message_number)
+                .is_finished = true;
             return Some(());
         }
         self.model
             .get()
-            .consumption(group, number)
+            .consumption_mut(group, message_number)
             .failed_ms
             .get_or_insert(now_ms());
         let header = ConsumerSendMsgBackRequest {
@@ -239,6 +245,7 @@ impl Client {
     }
 }
 
+/// Consumes one batch as a flaky consumer, for a random group, topic and queue.
 pub(super) async fn pull(mut client: Client) -> Option<()> {
     let group = client
         .rng

@@ -1,6 +1,10 @@
 //! The POP ("receive") consumers of the broker simulation, which call the broker directly or as gRPC SDKs do through a
-//! proxy. They drop answers, extend invisible times, request retries and abandon messages. They check that a message is
-//! not redelivered while it is invisible or after its acknowledgement, and that order is kept.
+//! proxy. *Flaky* consumers extend invisible times, request retries and abandon messages; *reliable* ones acknowledge
+//! everything. Consumers behind a proxy also lose answers.
+//!
+//! They check against the *model*, the simulation's expected state, that a message is not redelivered while it is
+//! invisible or after its acknowledgement, and that order is kept. An action returns `None` if it ended early, which is
+//! no test failure.
 
 use std::collections::BTreeMap;
 
@@ -78,14 +82,14 @@ struct Consumer {
     topic: &'static str,
     style: ConsumeStyle,
     /// Whether the broker extends the invisible time automatically while the consumer stays connected.
-    renews: bool,
+    auto_renews: bool,
     /// The id of a client behind a proxy.
     sdk_client: Option<u64>,
 }
 
 struct Delivery {
-    /// The message's index in the model, the simulation's expected state.
-    number: usize,
+    /// The message's index in the model.
+    message_index: usize,
     key: DeliveryKey,
     handle: ReceiptHandle<'static>,
 }
@@ -145,7 +149,7 @@ impl Client {
             group,
             topic,
             style,
-            renews,
+            auto_renews,
             ..
         } = consumer;
         let selector = self.model.get().selector_of(group);
@@ -155,7 +159,7 @@ impl Client {
             // Any queue.
             queue_id: -1,
             max_msg_nums: style.batch_size(&mut self.rng),
-            invisible_time: if renews || style == ConsumeStyle::Reliable {
+            invisible_time: if auto_renews || style == ConsumeStyle::Reliable {
                 LONG_INVISIBLE_MS
             } else {
                 self.rng.i64(200..2_000)
@@ -166,7 +170,7 @@ impl Client {
             exp: Some(selector.expression()),
             order: group == ORDERED_GROUP,
             attempt_id,
-            auto_renew: renews,
+            auto_renew: auto_renews,
             ..Default::default()
         };
         let (started_ms, purged_below) = (now_ms(), self.purged_below(topic));
@@ -214,14 +218,14 @@ impl Client {
             "a lower priority comes first"
         );
         let deliveries = records.iter().map(|record| {
-            let number = self.model.get().record_delivery(group, record);
+            let message_index = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
                 group,
                 log_offset: record.physical_offset(),
             };
             if consumer.only_receives() {
                 // An automatically renewed lease lasts until the consumer releases it.
-                let until_ms = if renews {
+                let until_ms = if auto_renews {
                     i64::MAX
                 } else {
                     started_ms + invisible_time
@@ -246,7 +250,7 @@ impl Client {
                 offset: record.queue_offset(),
             };
             Delivery {
-                number,
+                message_index,
                 key,
                 handle,
             }
@@ -264,9 +268,9 @@ impl Client {
             acknowledged_ms.is_none_or(|at_ms| *at_ms > lease.since_ms),
             "{group} has acknowledged the message at {log_offset}"
         );
-        let other = model.actor_state.receives.leases.insert(key, lease);
-        let is_held = other.is_some_and(|other| {
-            now_ms() < other.until_ms && model.is_fault_free_since(other.since_ms)
+        let previous = model.actor_state.receives.leases.insert(key, lease);
+        let is_held = previous.is_some_and(|previous| {
+            now_ms() < previous.until_ms && model.is_fault_free_since(previous.since_ms)
         });
         assert!(
             !is_held,
@@ -312,14 +316,14 @@ impl Client {
     /// Acknowledges a message. A flaky consumer may instead abandon it or request a retry.
     async fn settle(mut self, consumer: Consumer, mut delivery: Delivery) -> Option<()> {
         if consumer.style == ConsumeStyle::Flaky {
-            if !consumer.renews && self.one_in(4) {
-                self.extend(consumer, &mut delivery).await?;
+            if !consumer.auto_renews && self.one_in(4) {
+                self.extend_invisible_time(consumer, &mut delivery).await?;
             }
-            self.pause_up_to(if consumer.renews { 4_000 } else { 500 })
+            self.pause_up_to(if consumer.auto_renews { 4_000 } else { 500 })
                 .await;
             match self.rng.u8(..6) {
                 // Abandon the message. A renewed lease ends with the consumer, and any other expires by itself.
-                0 if consumer.renews => {
+                0 if consumer.auto_renews => {
                     self.release_lease(&delivery);
                     return None;
                 }
@@ -343,7 +347,7 @@ impl Client {
         self.release_lease(&delivery);
         self.model
             .get()
-            .consumption(consumer.group, delivery.number)
+            .consumption_mut(consumer.group, delivery.message_index)
             .is_finished = true;
         let answer = self
             .call(consumer.request_for_handle(request::ACK_MESSAGE, &delivery.handle))
@@ -362,7 +366,11 @@ impl Client {
     }
 
     /// Extends the invisible time explicitly, as the SDKs' `SimpleConsumer` does, and updates the receipt handle.
-    async fn extend(&self, consumer: Consumer, delivery: &mut Delivery) -> Option<()> {
+    async fn extend_invisible_time(
+        &self,
+        consumer: Consumer,
+        delivery: &mut Delivery,
+    ) -> Option<()> {
         let lease = Lease {
             since_ms: now_ms(),
             until_ms: now_ms() + LONG_INVISIBLE_MS,
@@ -414,7 +422,7 @@ impl Client {
     /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.with_dedicated_connection().await?;
-        // A flaky consumer handles one batch. A reliable one goes on until a receive fails or finds nothing.
+        // A flaky consumer handles one batch. A reliable one goes on until a receive does not succeed.
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
@@ -443,6 +451,7 @@ impl Client {
     }
 }
 
+/// Runs a flaky consumer of a random group and topic. Groups that are listed twice are chosen twice as often.
 pub(super) async fn receive(mut client: Client) -> Option<()> {
     let consumer = Consumer {
         group: client.rng.choice([
@@ -455,7 +464,7 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
         ])?,
         topic: client.rng.choice(TOPICS)?,
         style: ConsumeStyle::Flaky,
-        renews: client.one_in(3),
+        auto_renews: client.one_in(3),
         // Use a proxy only without access control: the IP white list does not apply to a proxy's clients.
         sdk_client: (client.scenario.access == Access::Open && !client.one_in(3))
             .then(|| client.rng.u64(..)),
@@ -463,6 +472,7 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
     client.run_consumer(consumer).await
 }
 
+/// Consumes the group's remaining messages with a reliable consumer, unless one is already running.
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {
     let _guard = client.try_lock(&format!("{group} {topic}"))?;
     client
@@ -470,7 +480,7 @@ pub(super) async fn drain(client: Client, group: &'static str, topic: &'static s
             group,
             topic,
             style: ConsumeStyle::Reliable,
-            renews: false,
+            auto_renews: false,
             sdk_client: None,
         })
         .await

@@ -1,6 +1,8 @@
 //! The transactional producers of the broker simulation. They send half messages, commit or roll them back, and answer
-//! the broker's transaction checks. To test deduplication, one message may be sent in several transactions. `None`
-//! means that a producer gave up.
+//! the broker's transaction checks. To test deduplication, one message may be sent in several transactions.
+//!
+//! The *model* is the simulation's record of what must be delivered. A `Draft` is a message that is registered there
+//! but not sent yet. A function returns `None` if the producer gave up, for example after a failed request.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -23,8 +25,9 @@ const TRANSACTION_INDEX_PROPERTY: &str = "transaction";
 
 /// A stored half message, or the copy that the broker appends when it checks the transaction.
 pub(super) struct HalfMessage {
-    /// The message's index in the model, the simulation's expected state.
+    /// The message's index in the model.
     number: usize,
+    /// The planned outcome: commit if true, otherwise roll back.
     commits: bool,
     log_offset: i64,
     queue_offset: i64,
@@ -49,7 +52,8 @@ impl HalfMessage {
 }
 
 impl Client {
-    /// Queues a half message immediately, before the future is polled. `commits` is the planned outcome.
+    /// Sends a half message. The request is queued immediately, before the future is polled. `commits` is the planned
+    /// outcome.
     fn begin_transaction(
         &self,
         draft: &Draft,
@@ -58,12 +62,13 @@ impl Client {
         let number = draft.number;
         let index = {
             let message = &mut self.model.get().messages[number];
-            // Without a due time, the model forbids delivery. `decide` sets one at the first commit.
-            if message.commits.is_empty() {
+            // On the message's first transaction, clear its due time, which tells the model that it must not be
+            // delivered. `record_decision` sets the time at the first commit.
+            if message.transaction_will_commit.is_empty() {
                 message.due_ms = None;
             }
-            message.commits.push(commits);
-            message.commits.len() - 1
+            message.transaction_will_commit.push(commits);
+            message.transaction_will_commit.len() - 1
         };
         let mut half = draft
             .clone()
@@ -83,9 +88,8 @@ impl Client {
         }
     }
 
-    /// Records the planned outcome in the model (the expected state), and returns the request that commits or rolls
-    /// back.
-    fn decide(&self, half: &HalfMessage) -> Command {
+    /// Records the planned outcome in the model, and returns the request that commits or rolls back.
+    fn record_decision(&self, half: &HalfMessage) -> Command {
         let HalfMessage {
             number,
             commits,
@@ -105,7 +109,7 @@ impl Client {
 
     /// Ends the transaction with a one-way request, as standard RocketMQ producers do.
     fn end_transaction(&self, half: &HalfMessage) -> Option<()> {
-        self.oneway(self.decide(half))
+        self.oneway(self.record_decision(half))
     }
 }
 
@@ -116,7 +120,7 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
     match client.rng.u8(..3) {
         // End the transaction now. The broker must then refuse the opposite decision.
         0 => {
-            client.call(client.decide(&half)).await.ok()?;
+            client.call(client.record_decision(&half)).await.ok()?;
             let opposite = client.call(half.end_request(!commits)).await.ok();
             assert!(
                 opposite.is_none(),
@@ -132,6 +136,7 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
             .actor_state
             .pending_transactions
             .push(half),
+        // Leave the transaction open until the broker checks it.
         _ => {}
     }
     Some(())
@@ -165,8 +170,8 @@ pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
     client.end_transaction(&retry)
 }
 
-/// Ends the 40 newest transactions that were checked or postponed. The rest are dropped, and the broker checks them
-/// again.
+/// Ends the 40 newest of the pending transactions: those that the broker has asked about, or that `send` has postponed.
+/// The rest are forgotten, and the broker asks about them again.
 pub(super) async fn answer_checks(client: Client) -> Option<()> {
     let pending = std::mem::take(&mut client.model.get().actor_state.pending_transactions);
     // Start at the end: the latest checks refer to the newest copies of the half messages.
@@ -187,7 +192,8 @@ impl Producers for SimulatedProducers {
     }
 
     fn ask(&self, half: &MessageView, _: &PropertiesBuf, copy: &AppendResult) {
-        // Half messages from `cluster::scaling` lack this property, and their checks stay unanswered.
+        // Half messages from the scaling simulation (`cluster::scaling`) lack this property, and their checks stay
+        // unanswered.
         let Some(index) = half.properties().get(TRANSACTION_INDEX_PROPERTY) else {
             return;
         };
@@ -195,7 +201,7 @@ impl Producers for SimulatedProducers {
         let model = &mut *self.0.get();
         model.actor_state.pending_transactions.push(HalfMessage {
             number,
-            commits: model.messages[number].commits[index],
+            commits: model.messages[number].transaction_will_commit[index],
             log_offset: copy.physical_offset.get(),
             queue_offset: copy.queue_offset.get(),
         });

@@ -1,5 +1,8 @@
 //! An actor (client task) of the broker simulation that creates and deletes users, and sends requests signed as them. A
-//! master must admit every created user and refuse every deleted user. No user name is reused.
+//! master must admit every created user and refuse every deleted user. Users are numbered, and no number is reused.
+//!
+//! The *model* is the simulation's expected state. An action returns `None` if it ended early, which is no test
+//! failure.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -32,9 +35,9 @@ impl Client {
         self.model.get().actor_state.users[number]
     }
 
-    fn set_user_state(&self, number: usize, user: UserState) {
-        self.log_event(format!("user {number} is {user:?}"));
-        self.model.get().actor_state.users[number] = user;
+    fn set_user_state(&self, number: usize, state: UserState) {
+        self.log_event(format!("user {number} is {state:?}"));
+        self.model.get().actor_state.users[number] = state;
     }
 
     async fn create_user(&self) -> Option<()> {
@@ -69,7 +72,7 @@ impl Client {
 
     /// Sends a request as this user, and checks that it is admitted or refused as expected. Returns `None` unless a
     /// master answered, since a slave may lag.
-    async fn log_in(&self, number: usize) -> Option<()> {
+    async fn check_login(&self, number: usize) -> Option<()> {
         self.is_at_master().then_some(())?;
         let state_before = self.user_state(number);
         let header = GetTopicConfigRequest { topic: DEDUP_TOPIC };
@@ -97,9 +100,10 @@ impl Client {
         Some(())
     }
 
-    async fn log_in_from(&self, first: usize) -> Option<()> {
+    /// Checks the logins of all users whose number is at least `first`.
+    async fn check_logins_from(&self, first: usize) -> Option<()> {
         let numbers = first..self.model.get().actor_state.users.len();
-        join_all(numbers.map(|number| self.log_in(number)))
+        join_all(numbers.map(|number| self.check_login(number)))
             .await
             .into_iter()
             .collect()
@@ -122,9 +126,9 @@ pub(super) async fn change(mut client: Client) -> Option<()> {
         }
         _ => client.create_user().await,
     };
-    client.reconnect().await?.log_in_from(first).await
+    client.reconnect().await?.check_logins_from(first).await
 }
 
 pub(in crate::simulation) async fn log_in_all(client: Client) -> Option<()> {
-    client.log_in_from(0).await
+    client.check_logins_from(0).await
 }

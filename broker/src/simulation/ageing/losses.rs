@@ -1,6 +1,9 @@
 //! Archive losses in the retention ("ageing") phase of the broker simulation. A segment is a part of a topic, stored as
 //! one archive object and listed by a record in the journal (the broker's metadata log). Here a segment loses its
 //! object, its journal record or both, and a simulated operator follows `docs/reference/recovery.md`.
+//!
+//! The archive is the brokers' long-term object storage. `self.set()` is the simulated broker set (a master and its
+//! slaves), and a `model` is the expected state against which it is checked.
 
 use minimq_archive::Segment;
 use minimq_protocol::Command;
@@ -25,36 +28,37 @@ impl Ageing<'_> {
         self.wait_until_archived();
         // Make sure that newer messages follow the lost segment.
         self.send();
-        faults::delete_old_files(self.set());
-        let segments = self.set().archive.get().segments_of(TOPIC);
+        faults::delete_old_files(self.broker_set());
+        let segments = self.broker_set().archive.get().segments_of(TOPIC);
         // Choose among the segments that start in the deleted part of the commit log, and the first one after them.
         // `from..to` is a segment's range of commit log offsets.
-        let log_start = self.set().model.get().expiry.log_offset;
+        let log_start = self.broker_set().model.get().expiry.log_offset;
         let count = 1 + segments.partition_point(|segment| segment.from < log_start);
         let Some(segment) = self.rng.choice(segments.into_iter().take(count)) else {
             return;
         };
-        let name = self.set().archive.get().object_name(TOPIC, &segment);
-        let objects = self.set().archive.get().objects.clone();
-        let copy = objects.object(&name);
+        let name = self.broker_set().archive.get().object_name(TOPIC, &segment);
+        let objects = self.broker_set().archive.get().objects.clone();
+        let saved_object = objects.object(&name);
         // Corrupt the journal record only on a standalone master: a replica would have an intact copy.
-        let is_record_lost =
-            self.set().scenario.roles == Topology::LoneMaster && self.lose_record_of(&segment);
+        let is_record_lost = self.broker_set().scenario.topology == Topology::LoneMaster
+            && self.corrupt_journal_record(&segment);
         // Sometimes only the record is lost, and the object stays.
         if is_record_lost && self.rng.u8(..4) == 0 {
             return;
         }
-        self.set().log_event(format!("the object {name} is lost"));
+        self.broker_set()
+            .log_event(format!("the object {name} is lost"));
         objects.replace(&name, None);
         // Only sometimes let readers run into the loss: an operator may also learn of it first.
         if self.rng.bool() {
             self.inject_fault();
-            self.read();
+            self.read_and_check();
         }
         if self.rng.u8(..4) == 0 {
-            self.set()
+            self.broker_set()
                 .log_event(format!("the object {name} is put back"));
-            objects.replace(&name, copy);
+            objects.replace(&name, saved_object);
             self.adopt_archive();
         } else {
             self.accept_loss(&segment);
@@ -63,8 +67,8 @@ impl Ageing<'_> {
 
     /// Corrupts the journal record that lists `segment`, and runs the journal repair. Returns false if no such record
     /// is found in the log.
-    fn lose_record_of(&mut self, segment: &Segment) -> bool {
-        let host = &mut self.set().hosts[0];
+    fn corrupt_journal_record(&mut self, segment: &Segment) -> bool {
+        let host = &mut self.broker_set().hosts[0];
         let Some(at) = find_listing_record(host, segment) else {
             return false;
         };
@@ -74,8 +78,8 @@ impl Ageing<'_> {
         host.corrupt_log(at + 1);
         host.repair_journal();
         host.start();
-        self.set().audit.record_corruption(at as i64);
-        self.set()
+        self.broker_set().audit.record_corruption(at as i64);
+        self.broker_set()
             .log_event(format!("the journal was damaged at {at}, and is repaired"));
         true
     }
@@ -85,7 +89,7 @@ impl Ageing<'_> {
         self.call_with_fault(&Command::request(request::ADOPT_ARCHIVE));
     }
 
-    fn lost_messages(&mut self) -> i64 {
+    fn reported_lost_count(&mut self) -> i64 {
         self.world
             .retry_at_master(self.set_index, requests::status)
             .lost_messages
@@ -94,11 +98,11 @@ impl Ageing<'_> {
     /// Accepts the loss of a segment, and checks that the broker's count of lost messages grows by at least what
     /// readers now skip. Messages that are still in every replica's log must stay readable.
     fn accept_loss(&mut self, segment: &Segment) {
-        let before = self.lost_messages();
+        let lost_before = self.reported_lost_count();
         let required = Vec::from_iter(self.model.messages.iter().map(Message::must_be_readable));
-        let log_start = self.set().model.get().expiry.log_offset;
+        let log_start = self.broker_set().model.get().expiry.log_offset;
         // At most the segment's messages that have left the log are lost, plus any that failed sends may have stored.
-        let at_most = self
+        let max_lost = self
             .model
             .mark_lost(&(segment.from..segment.to.min(log_start)))
             + self.model.failed_sends;
@@ -107,28 +111,28 @@ impl Ageing<'_> {
         let skipped = readings
             .filter(|(reading, was_required)| *was_required && *reading == ReadOutcome::Skipped)
             .count();
-        let counted = self.lost_messages() - before;
-        self.set()
+        let counted = self.reported_lost_count() - lost_before;
+        self.broker_set()
             .log_event(format!("{counted} messages are given up"));
         assert!(
-            (skipped as i64..=at_most as i64).contains(&counted),
-            "{counted} messages count as lost, but readers skip {skipped}, and at most {at_most} are lost"
+            (skipped as i64..=max_lost as i64).contains(&counted),
+            "{counted} messages count as lost, but readers skip {skipped}, and at most {max_lost} are lost"
         );
     }
 
     /// Waits until the master has deleted the objects of all segments that it lists, and panics on timeout. Unlisted
     /// objects are orphans, which only an operator removes.
     pub(super) fn await_deletion(&mut self) {
-        let Some(master) = self.set().master() else {
+        let Some(master) = self.broker_set().master() else {
             return;
         };
-        let listed = self.set().hosts[master]
+        let listed = self.broker_set().hosts[master]
             .broker()
             .log
             .tables()
             .archived
             .segments(TOPIC);
-        let archive = self.set().archive.clone();
+        let archive = self.broker_set().archive.clone();
         // Polls until the closure returns `None`. The text is the panic message for a timeout.
         self.world.poll_until_done(self.set_index, |_| {
             let archive = archive.get();

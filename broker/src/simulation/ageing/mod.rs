@@ -1,6 +1,10 @@
 //! The last phase of a broker simulation run, which tests retention by letting months pass for one topic. It runs
 //! alone, because the jumps in time would expire the locks and invisible times of the other simulated clients.
 //!
+//! The phase plays random *episodes* on one broker set (a master and its slaves). Each sends messages, causes an event
+//! such as a clock jump, and checks what can still be read. Some runs use an *archive*: object storage that keeps
+//! messages after the commit log has deleted them.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `times` | episodes in which time passes, clocks jump, and expired messages are recovered |
@@ -40,8 +44,7 @@ struct Ageing<'w> {
     max_behind_ms: i64,
 }
 
-/// Creates the topic on one broker set (a master and its slaves), plays random episodes, and finally lets all messages
-/// expire.
+/// Creates the topic, plays the episodes, and finally lets all messages expire.
 pub(super) fn run(world: &mut World, set_index: usize) {
     let uses_archive = world.sets[set_index].scenario.uses_archive;
     let mut ageing = Ageing {
@@ -51,14 +54,14 @@ pub(super) fn run(world: &mut World, set_index: usize) {
         model: RetentionModel::default(),
         max_behind_ms: 0,
     };
-    ageing.begin(if uses_archive {
+    ageing.set_up(if uses_archive {
         ARCHIVED_HOURS
     } else {
         LOCAL_HOURS
     });
     for _ in 0..if uses_archive { EPISODES } else { 1 } {
         ageing.send();
-        // The episodes from 4 on need an archive.
+        // Choices 4 to 7 need an archive.
         match ageing.rng.u8(..if uses_archive { 8 } else { 4 }) {
             0 => ageing.approach_expiry(),
             1 | 2 => ageing.step_one_clock(),
@@ -72,15 +75,15 @@ pub(super) fn run(world: &mut World, set_index: usize) {
 }
 
 impl Ageing<'_> {
-    fn set(&mut self) -> &mut SimulatedSet {
+    fn broker_set(&mut self) -> &mut SimulatedSet {
         &mut self.world.sets[self.set_index]
     }
 
-    /// Creates the topic with a retention time of `hours`.
-    fn begin(&mut self, hours: i64) {
+    /// Creates the topic with a retention time of `hours`, and stops the brokers that this phase does not use.
+    fn set_up(&mut self, hours: i64) {
         // Wait for all delayed messages, which the first jump in time would deliver early.
-        let model = self.set().model.clone();
-        let last_due_ms = model
+        let delivery_model = self.broker_set().model.clone();
+        let last_due_ms = delivery_model
             .get()
             .messages
             .iter()
@@ -90,8 +93,8 @@ impl Ageing<'_> {
             self.world.tick();
         }
         self.model.retention_hours = hours;
-        let queues = self.set().scenario.first_queues;
-        self.call(&requests::create_topic(queues, hours));
+        let queues = self.broker_set().scenario.initial_queues;
+        self.call(&requests::create_topic_request(queues, hours));
         // Stop the other broker set: its checks are done, and it would only slow the run.
         for (index, set) in self.world.sets.iter_mut().enumerate() {
             if index != self.set_index {
@@ -113,7 +116,7 @@ impl Ageing<'_> {
         if self.rng.bool() {
             // Slow the archive down and send without waiting, so that the fault can hit the request midway.
             let slow = Condition::Slow(Duration::from_millis(50));
-            self.set().archive.get().objects.set(slow);
+            self.broker_set().archive.get().objects.set(slow);
             self.world.retry_at_master(self.set_index, |client| {
                 tokio::spawn(client.call(request.clone()));
                 async { Some(()) }
@@ -124,14 +127,14 @@ impl Ageing<'_> {
         self.call(request);
     }
 
-    /// Causes a restart, a handover or the replacement of a broker, and then heals all faults.
+    /// Restarts a broker, hands the master role over, or replaces a broker. Then heals all faults.
     fn inject_fault(&mut self) {
         match self.rng.u8(..4) {
-            0 => faults::hand_over(self.set()),
-            1 => faults::replace_member(self.set()),
-            _ => faults::kill(self.set()),
+            0 => faults::hand_over(self.broker_set()),
+            1 => faults::replace_member(self.broker_set()),
+            _ => faults::kill(self.broker_set()),
         }
-        faults::heal_all(self.set());
+        faults::heal_all(self.broker_set());
     }
 
     fn send(&mut self) {
@@ -139,7 +142,7 @@ impl Ageing<'_> {
             .world
             .retry_at_master(self.set_index, requests::send_batch)
         {
-            self.set()
+            self.broker_set()
                 .log_event(format!("an ageing message is at {sent:?}"));
             match sent {
                 Some(position) => self.model.add(position),
@@ -148,15 +151,15 @@ impl Ageing<'_> {
         }
     }
 
-    /// Waits until the archive has all messages. The brokers may then delete them from their commit logs.
+    /// Waits until the archive has all messages, and then lets the brokers delete their old commit log files.
     fn wait_until_archived(&mut self) {
-        if !self.set().scenario.uses_archive {
+        if !self.broker_set().scenario.uses_archive {
             return;
         }
-        // Retention runs twice. This first run only requests a metadata snapshot, without which no log file can be
-        // deleted.
-        faults::delete_old_files(self.set());
-        for host in &self.set().hosts {
+        // A broker deletes a log file only after it has written a newer snapshot of its metadata. This first call only
+        // triggers that snapshot; the second call, below, deletes the files.
+        faults::delete_old_files(self.broker_set());
+        for host in &self.broker_set().hosts {
             host.flush();
         }
         self.elapse(MINUTE_MS);
@@ -165,32 +168,32 @@ impl Ageing<'_> {
                 .await
                 .filter(|status| status.waiting_messages == 0)
         });
-        faults::delete_old_files(self.set());
+        faults::delete_old_files(self.broker_set());
     }
 
     /// Pulls each message, and panics if the broker skips one that must still be readable.
-    fn read(&mut self) {
-        read(self.world, self.set_index, &mut self.model);
+    fn read_and_check(&mut self) {
+        read_and_check(self.world, self.set_index, &mut self.model);
     }
 
     /// Repeats the reads until none is blocked and all overdue messages have expired. Returns the last outcome for each
     /// message.
     fn read_until_settled(&mut self) -> Vec<ReadOutcome> {
-        let mut readings = Vec::new();
+        let mut outcomes = Vec::new();
         self.world.poll_until_done(self.set_index, |world| {
-            readings = read(world, self.set_index, &mut self.model);
-            self.model.unmet_expectation(&readings)
+            outcomes = read_and_check(world, self.set_index, &mut self.model);
+            self.model.unmet_expectation(&outcomes)
         });
-        readings
+        outcomes
     }
 }
 
-fn read(world: &mut World, index: usize, model: &mut RetentionModel) -> Vec<ReadOutcome> {
+fn read_and_check(world: &mut World, index: usize, model: &mut RetentionModel) -> Vec<ReadOutcome> {
     let positions = Vec::from_iter(model.messages.iter().map(|message| message.position));
-    let readings = world.retry_at_master(index, |client| {
+    let outcomes = world.retry_at_master(index, |client| {
         requests::read_all(client, positions.clone())
     });
-    world.sets[index].log_event(format!("the ageing messages are {readings:?}"));
-    model.check(&readings);
-    readings
+    world.sets[index].log_event(format!("the ageing messages are {outcomes:?}"));
+    model.check(&outcomes);
+    outcomes
 }

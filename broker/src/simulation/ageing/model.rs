@@ -1,6 +1,8 @@
 //! The expected state for the retention ("ageing") phase of the broker simulation: which messages of the test topic
-//! must be readable, and which must have expired. All times are true simulation times, unaffected by the brokers' wrong
-//! clocks.
+//! must be readable, and which must have expired.
+//!
+//! The simulation ages messages by *jumping* ahead in time. `now_ms` excludes these jumps, and `time_with_jumps_ms`
+//! includes them. The simulation also sets brokers' clocks wrong, which affects neither.
 
 use std::ops::Range;
 
@@ -34,11 +36,11 @@ pub(super) enum ReadOutcome {
 pub(super) struct Message {
     pub(super) position: Position,
     sent_ms: i64,
-    /// When the message became eligible for expiry, by [`now_ms`]. That clock excludes the jumps in time, as does the
-    /// grace period in which expired messages can be recovered.
+    /// When the message became eligible for expiry, by [`now_ms`]. That is the clock of the grace period in which
+    /// expired messages can still be recovered.
     expired_ms: Option<i64>,
     /// Whether an operator has accepted the loss of this message.
-    is_given_up: bool,
+    is_lost: bool,
 }
 
 #[derive(Default)]
@@ -56,13 +58,12 @@ pub(super) struct RetentionModel {
 
 impl Message {
     pub(super) fn must_be_readable(&self) -> bool {
-        self.expired_ms.is_none() && !self.is_given_up
+        self.expired_ms.is_none() && !self.is_lost
     }
 }
 
 impl RetentionModel {
-    /// The true time including the jumps, unlike `now_ms`.
-    fn time_ms(&self) -> i64 {
+    fn time_with_jumps_ms(&self) -> i64 {
         now_ms() + self.total_jump_ms
     }
 
@@ -73,9 +74,9 @@ impl RetentionModel {
     pub(super) fn add(&mut self, position: Position) {
         self.messages.push(Message {
             position,
-            sent_ms: self.time_ms(),
+            sent_ms: self.time_with_jumps_ms(),
             expired_ms: None,
-            is_given_up: false,
+            is_lost: false,
         });
     }
 
@@ -86,22 +87,22 @@ impl RetentionModel {
             .iter()
             .find(|message| message.must_be_readable());
         oldest.map_or(0, |oldest| {
-            oldest.sent_ms + self.retention_ms() - self.time_ms()
+            oldest.sent_ms + self.retention_ms() - self.time_with_jumps_ms()
         })
     }
 
     /// The time until every message must have expired, even one that a wrong clock has dated in the future.
     pub(super) fn until_all_are_gone_ms(&self) -> i64 {
-        (self.latest_wrong_store_time_ms - self.time_ms()).max(0)
+        (self.latest_wrong_store_time_ms - self.time_with_jumps_ms()).max(0)
             + self.retention_ms()
             + MAX_LATENESS_MS
     }
 
-    /// Jumps ahead by `time_ms`, and marks the messages that may now expire.
-    pub(super) fn elapse(&mut self, time_ms: i64) {
-        self.total_jump_ms += time_ms;
+    /// Jumps ahead by `jump_ms`, and marks the messages that may now expire.
+    pub(super) fn jump_ahead(&mut self, jump_ms: i64) {
+        self.total_jump_ms += jump_ms;
         // A message may expire up to a minute early, which covers the normal skew between the brokers' clocks.
-        let limit_ms = self.time_ms() - self.retention_ms() + MINUTE_MS;
+        let limit_ms = self.time_with_jumps_ms() - self.retention_ms() + MINUTE_MS;
         for message in self
             .messages
             .iter_mut()
@@ -111,11 +112,12 @@ impl RetentionModel {
         }
     }
 
-    /// Records that a clock was wrong until now. A wrong clock may delay expiry, but must never cause it early.
+    /// Records that a broker's clock was `ahead_ms` ahead until now. A wrong clock may delay expiry, but must never
+    /// cause it early.
     pub(super) fn record_wrong_clock(&mut self, ahead_ms: i64) {
         self.latest_wrong_store_time_ms = self
             .latest_wrong_store_time_ms
-            .max(self.time_ms() + ahead_ms.max(0));
+            .max(self.time_with_jumps_ms() + ahead_ms.max(0));
     }
 
     /// Records that an operator has recovered the expired messages that were still in their grace period. The new
@@ -134,34 +136,34 @@ impl RetentionModel {
         let mut count = 0;
         for message in &mut self.messages {
             if log.contains(&message.position.log_offset) {
-                message.is_given_up = true;
+                message.is_lost = true;
                 count += 1;
             }
         }
         count
     }
 
-    /// Panics if a reader has skipped a message that must be readable.
-    pub(super) fn check(&mut self, readings: &[ReadOutcome]) {
+    /// Panics if a reader has skipped a message that must be readable. `outcomes` has one entry for each of `messages`.
+    pub(super) fn check(&mut self, outcomes: &[ReadOutcome]) {
         // No jump: only update which messages may have expired.
-        self.elapse(0);
-        for (message, reading) in self.messages.iter().zip(readings) {
+        self.jump_ahead(0);
+        for (message, outcome) in self.messages.iter().zip(outcomes) {
             assert!(
-                *reading != ReadOutcome::Skipped || !message.must_be_readable(),
+                *outcome != ReadOutcome::Skipped || !message.must_be_readable(),
                 "a reader skips {message:?}, which is {} of {} hours old",
-                (self.time_ms() - message.sent_ms) / HOUR_MS,
+                (self.time_with_jumps_ms() - message.sent_ms) / HOUR_MS,
                 self.retention_hours
             );
         }
     }
 
     /// Describes the first message that blocks readers or is overdue for expiry, if any.
-    pub(super) fn unmet_expectation(&self, readings: &[ReadOutcome]) -> Option<String> {
-        let limit_ms = self.time_ms() - self.retention_ms() - MAX_LATENESS_MS;
+    pub(super) fn unmet_expectation(&self, outcomes: &[ReadOutcome]) -> Option<String> {
+        let limit_ms = self.time_with_jumps_ms() - self.retention_ms() - MAX_LATENESS_MS;
         self.messages
             .iter()
-            .zip(readings)
-            .find_map(|(message, reading)| match reading {
+            .zip(outcomes)
+            .find_map(|(message, outcome)| match outcome {
                 ReadOutcome::Stopped => Some(format!("readers stop at {message:?}")),
                 ReadOutcome::Found
                     if message.sent_ms.max(self.latest_wrong_store_time_ms) <= limit_ms =>

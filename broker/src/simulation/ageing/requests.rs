@@ -22,8 +22,8 @@ pub(super) const TOPIC: &str = "Ageing";
 /// Messages per batch: enough for several archive segments, and about one commit log file.
 const BATCH_SIZE: usize = 7;
 
-pub(super) fn create_topic(queues: i32, hours: i64) -> Command {
-    let attributes = format!("+reserve.time={hours}");
+pub(super) fn create_topic_request(queues: i32, retention_hours: i64) -> Command {
+    let attributes = format!("+reserve.time={retention_hours}");
     let header = CreateTopicRequest {
         topic: TOPIC,
         default_topic: name::AUTO_CREATE_TOPIC,
@@ -37,7 +37,7 @@ pub(super) fn create_topic(queues: i32, hours: i64) -> Command {
     Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
 }
 
-pub(super) fn recover(hours: i64) -> Command {
+pub(super) fn recover_expired_request(hours: i64) -> Command {
     Command::request(request::RECOVER_EXPIRED_MESSAGES)
         .with_ext("topic", TOPIC)
         .with_ext("hours", &hours.to_string())
@@ -59,7 +59,7 @@ async fn send(mut client: Client) -> Option<Position> {
         producer_group: "Producers",
         topic: TOPIC,
         default_topic: name::AUTO_CREATE_TOPIC,
-        queue_id: client.rng.i32(0..client.scenario.first_queues),
+        queue_id: client.rng.i32(0..client.scenario.initial_queues),
         ..SendMessageRequest::default()
     });
     let body = vec![b'.'; client.rng.usize(1_000..3_500)];
@@ -75,16 +75,17 @@ async fn send(mut client: Client) -> Option<Position> {
 
 /// Pulls at each position. Returns `None` if the connection is lost or the broker is no longer master.
 pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option<Vec<ReadOutcome>> {
-    let readings = join_all(
+    let outcomes = join_all(
         positions
             .into_iter()
             .map(|position| read(&client, position)),
     )
     .await;
     client.is_at_master().then_some(())?;
-    readings.into_iter().collect()
+    outcomes.into_iter().collect()
 }
 
+/// Pulls one message. The outcome says whether the broker returned it, moved the consumer past it, or did neither.
 async fn read(client: &Client, position: Position) -> Option<ReadOutcome> {
     let header = PullMessageRequest {
         consumer_group: INSPECTOR_GROUP,

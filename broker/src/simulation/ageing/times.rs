@@ -1,5 +1,8 @@
-//! The time-related episodes of the broker simulation's retention ("ageing") phase: time passes, wall clocks jump, and
-//! an operator recovers expired messages. No episode may make a message expire early.
+//! Time-related steps of the broker simulation's retention ("ageing") test: time passes, wall clocks jump ("step"), and
+//! an operator recovers expired messages. No step may make a message expire early.
+//!
+//! `self.set()` is the simulated broker set (a master and its slaves), and `self.model` predicts which messages must
+//! still be readable.
 
 use std::time::Duration;
 
@@ -9,30 +12,30 @@ use super::model::{HOUR_MS, MAX_LATENESS_MS, MINUTE_MS};
 use super::{Ageing, requests};
 
 /// Enough simulation ticks for the brokers to check their clocks and message ages, which they do once a second.
-const TICKS_TO_NOTICE: u32 = 6;
+const TICKS_PER_CLOCK_CHECK: u32 = 6;
 
 impl Ageing<'_> {
-    fn let_brokers_notice(&mut self) {
-        (0..TICKS_TO_NOTICE).for_each(|_| self.world.tick());
+    fn tick_until_clock_check(&mut self) {
+        (0..TICKS_PER_CLOCK_CHECK).for_each(|_| self.world.tick());
     }
 
     /// Advances the true time, in the model and on all hosts.
     pub(super) fn elapse(&mut self, time_ms: i64) {
-        self.set()
+        self.broker_set()
             .log_event(format!("{} minutes elapse", time_ms / MINUTE_MS));
-        self.model.elapse(time_ms);
-        for host in &self.set().hosts {
+        self.model.jump_ahead(time_ms);
+        for host in &self.broker_set().hosts {
             host.time.advance(Duration::from_millis(time_ms as u64));
         }
-        self.let_brokers_notice();
+        self.tick_until_clock_check();
     }
 
     fn step_clock(&mut self, host: usize, by_ms: i64) {
-        self.set().log_event(format!(
+        self.broker_set().log_event(format!(
             "the clock of {host} steps by {} hours",
             by_ms / HOUR_MS
         ));
-        self.set().hosts[host].time.step_ms(by_ms);
+        self.broker_set().hosts[host].time.step_ms(by_ms);
     }
 
     /// Picks a clock step so large that all messages would appear expired.
@@ -50,7 +53,7 @@ impl Ageing<'_> {
     /// Sets one host's clock far ahead or back for some seconds, and then corrects it.
     pub(super) fn step_one_clock(&mut self) {
         self.wait_until_archived();
-        let Some(host) = self.set().pick_victim() else {
+        let Some(host) = self.broker_set().pick_victim() else {
             return;
         };
         let by_ms = self.long_step_ms() * self.rng.choice([1, 1, -1]).unwrap();
@@ -58,13 +61,13 @@ impl Ageing<'_> {
         if self.rng.bool() {
             self.send();
         }
-        self.let_brokers_notice();
+        self.tick_until_clock_check();
         if self.rng.bool() {
             self.inject_fault();
-            self.read();
+            self.read_and_check();
         }
         self.step_clock(host, -by_ms);
-        self.let_brokers_notice();
+        self.tick_until_clock_check();
         // The wrong clock may delay expiry, which the model must allow for.
         self.model.record_wrong_clock(by_ms);
         self.max_behind_ms = self.max_behind_ms.max(-by_ms);
@@ -75,8 +78,8 @@ impl Ageing<'_> {
     pub(super) fn step_all_clocks(&mut self) {
         self.wait_until_archived();
         let by_ms = self.long_step_ms();
-        (0..self.set().hosts.len()).for_each(|host| self.step_clock(host, by_ms));
-        self.let_brokers_notice();
+        (0..self.broker_set().hosts.len()).for_each(|host| self.step_clock(host, by_ms));
+        self.tick_until_clock_check();
         self.elapse(2 * HOUR_MS);
         // The stepped clocks now count as correct, so they are 0 ms ahead.
         self.model.record_wrong_clock(0);
@@ -89,11 +92,12 @@ impl Ageing<'_> {
         self.wait_until_archived();
         self.elapse(self.model.until_next_expiry_ms().max(0) + MAX_LATENESS_MS + MINUTE_MS);
         self.read_until_settled();
-        // Long enough for every message: add the whole run so far, and the furthest that a clock was set back.
+        // Choose a retention time that covers every message: the current one, plus the duration of the run, plus the
+        // furthest that a clock was set back.
         let hours = self.model.retention_hours
-            + (self.set().hosts[0].now_ms() - START_MS + self.max_behind_ms) / HOUR_MS;
-        self.call_with_fault(&requests::recover(hours));
-        self.set()
+            + (self.broker_set().hosts[0].now_ms() - START_MS + self.max_behind_ms) / HOUR_MS;
+        self.call_with_fault(&requests::recover_expired_request(hours));
+        self.broker_set()
             .log_event(format!("the messages of {hours} hours are brought back"));
         self.model.recover(hours);
     }

@@ -11,11 +11,13 @@ use crate::simulation::{log_event, now_ms};
 use super::model::{CatalogLoss, NEVER_MS};
 use super::{ClusterRun, DELETE, SETS};
 
-/// Long enough to outlast both a broker's wait for the catalog and the grace period of a deleted topic's tombstone.
+/// Long enough to exceed two time limits: how long a broker waits for the catalog before it serves without it, and the
+/// grace period of a deleted topic's tombstone.
 const MAX_OUTAGE_MS: i64 = 20_000;
 
 pub(super) type Fault = fn(&mut ClusterRun);
 
+/// The faults to choose from at random. Those listed twice are twice as likely.
 pub(super) const ALL: [Fault; 8] = [
     stop_set,
     stop_set,
@@ -34,7 +36,7 @@ pub(super) struct Backup {
 }
 
 /// Picks and logs the end time of an outage, and returns it.
-fn begin_outage(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
+fn pick_outage_end(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
     let until_ms = now_ms() + run.world.rng.i64(0..max_ms);
     log_event(format_args!("{what} until {until_ms} ms"));
     until_ms
@@ -43,7 +45,7 @@ fn begin_outage(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
 fn stop_set(run: &mut ClusterRun) {
     let set = run.any_set();
     let what = format!("{} is down", run.world.sets[set].scenario.name);
-    run.down_until_ms[set] = begin_outage(run, &what, MAX_OUTAGE_MS);
+    run.down_until_ms[set] = pick_outage_end(run, &what, MAX_OUTAGE_MS);
     for host in run.world.sets[set]
         .hosts
         .iter_mut()
@@ -59,12 +61,12 @@ fn cut_off_set(run: &mut ClusterRun) {
         "{} is cut off from the catalog",
         run.world.sets[set].scenario.name
     );
-    let until_ms = begin_outage(run, &what, MAX_OUTAGE_MS);
+    let until_ms = pick_outage_end(run, &what, MAX_OUTAGE_MS);
     cut_off_until(run, set, until_ms);
 }
 
-/// Disconnects a set from the catalog, and has the other set delete a topic for which the disconnected set keeps
-/// accepting messages.
+/// Disconnects a set from the catalog, and starts a client that deletes a topic at the other set. The disconnected set
+/// misses that deletion, and keeps accepting messages for the topic.
 pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
     let nodes = run.world.sets[set]
         .hosts
@@ -78,12 +80,13 @@ pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
         .extend(nodes);
     let other = (set + 1) % SETS;
     let host = run.world.routed_host(other);
-    run.start(other, host, DELETE);
+    run.spawn_work(other, host, DELETE);
 }
 
-/// Makes the name servers' leader unreachable for all network nodes, of which `CLIENTS` is the last.
+/// Makes the name servers' leader unreachable from everywhere. `CLIENTS` is the highest node id in the simulated
+/// network.
 fn lose_leader(run: &mut ClusterRun) {
-    let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 4);
+    let until_ms = pick_outage_end(run, "the catalog is away", MAX_OUTAGE_MS / 4);
     let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
     run.world
         .network
@@ -94,7 +97,7 @@ fn lose_leader(run: &mut ClusterRun) {
 }
 
 fn lose_answers(run: &mut ClusterRun) {
-    let until_ms = begin_outage(run, "calls to the catalog are late or lost", MAX_OUTAGE_MS);
+    let until_ms = pick_outage_end(run, "calls to the catalog are late or lost", MAX_OUTAGE_MS);
     run.world.network.get().leader.unreliable_until_ms = until_ms;
 }
 

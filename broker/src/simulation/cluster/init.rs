@@ -23,9 +23,9 @@ fn kind_of(key: &str) -> Kind {
     Kind::split(key).unwrap().0
 }
 
-/// Chooses the entries of the new catalog: the newest copy without its tombstones, and the newest users. The candidates
-/// are the sets' copies and `existing`, which the name servers still hold. If no set has a copy, takes the first set's
-/// local settings.
+/// Chooses the entries of the new catalog. Each set may have a copy of an earlier catalog, and the name servers may
+/// still hold one (`existing`). Takes the newest of these without its tombstones, and the newest users. If no set has a
+/// copy, takes the first set's local settings (`own`).
 fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, Opaque> {
     let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
     let newest = sets
@@ -129,6 +129,7 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
     for master in masters {
         master.join().await?;
     }
+    // Tell the model (the expected state) that the catalog exists, and that its latest loss is repaired.
     let mut model = masters[0].model.get();
     model.is_initialized = true;
     if let Some(loss) = model.losses.last_mut() {

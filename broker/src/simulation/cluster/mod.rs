@@ -2,6 +2,10 @@
 //! metadata on the name servers. Operators change the catalog through either set while the other is down, disconnected
 //! or failing over.
 //!
+//! Time advances in *ticks*. `cluster init` creates the catalog, or rebuilds it after a loss. A deleted topic leaves
+//! a *tombstone* in it. A broker's *term* is a period without a restart or a role change. Tasks return `None` if a
+//! request did not succeed.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `settings`, `topics`, `init` | the requests of operators and producers, and their checks |
@@ -50,7 +54,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// The connected broker's current term: its period without a restart or a role change. `None` if it is down.
+    /// The connected broker's current term, or `None` if it is down.
     fn term(&self) -> Option<RoleTerm> {
         self.model.get().terms.get(&self.client.node()).copied()
     }
@@ -98,7 +102,7 @@ pub(super) fn run(world: World) {
     run.heal();
     run.check_settings();
     run.check_topics();
-    run.miss_deletion();
+    run.simulate_missed_deletion();
     run.check_settings();
     run.check_topics();
     run.shrink();
@@ -147,7 +151,7 @@ impl ClusterRun {
     }
 
     fn run_workload_with_faults(&mut self) {
-        self.world.tick = BUSY_TICK;
+        self.world.tick_length = BUSY_TICK;
         let rng = &mut self.world.rng;
         // Each seed enables about half of the faults.
         let broker_faults = Vec::from_iter(BROKER_FAULTS.into_iter().filter(|_| rng.bool()));
@@ -157,7 +161,7 @@ impl ClusterRun {
                 if self.one_in(mean_ticks) {
                     let set = self.any_set();
                     let host = self.world.routed_host(set);
-                    self.start(set, host, work);
+                    self.spawn_work(set, host, work);
                 }
             }
             if self.one_in(MEAN_TICKS_PER_FAULT)
@@ -185,7 +189,7 @@ impl ClusterRun {
 
     /// Ends all faults, waits for the requests in flight, and rebuilds the catalog if the name servers have lost it.
     fn heal(&mut self) {
-        self.world.tick = QUIET_TICK;
+        self.world.tick_length = QUIET_TICK;
         self.world.sets.iter_mut().for_each(heal_all);
         self.world.network.get().leader.cut_off_until_ms.clear();
         self.world.network.get().leader.unreliable_until_ms = 0;
@@ -210,8 +214,11 @@ impl ClusterRun {
             let hosts = Vec::from_iter(
                 (0..SETS).flat_map(|set| (0..sets[set].hosts.len()).map(move |host| (set, host))),
             );
-            let operators =
-                Vec::from_iter(hosts.into_iter().map(|(set, host)| run.operator(set, host)));
+            let operators = Vec::from_iter(
+                hosts
+                    .into_iter()
+                    .map(|(set, host)| run.connect_operator(set, host)),
+            );
             let mut found =
                 run.wait_for(join_all(operators.into_iter().map(|operator| async move {
                     operator.await?.settled_values().await
@@ -224,7 +231,8 @@ impl ClusterRun {
             .into_iter()
             .zip(values)
         {
-            // With `NEVER_MS`, the writes of all times must have been applied.
+            // All faults are over, so require the writes of the entire run to be applied. `NEVER_MS` lies after its
+            // end.
             let possible = self.model.get().possible_values(setting, NEVER_MS);
             assert!(
                 possible.contains(&value),
@@ -239,8 +247,9 @@ impl ClusterRun {
         for set in 0..SETS {
             self.retry_at_master(set, |mut operator| {
                 async move {
-                    // A set that stored messages after missing a topic's deletion closes the topic, and asks for
-                    // `cluster join`. Joining again keeps the topic.
+                    // If a set missed a topic's deletion and then stored messages in it, it does not delete them. It
+                    // closes the topic and asks the operator to run `cluster join`, which keeps the topic. Do that
+                    // here.
                     if operator
                         .membership()
                         .await?
@@ -273,9 +282,10 @@ impl ClusterRun {
         }
     }
 
-    /// Disconnects a set during a topic deletion for longer than the tombstone's grace period, and then sends to it.
-    /// Random faults rarely produce this case, and later deletions would hide its effects.
-    fn miss_deletion(&mut self) {
+    /// Makes a set miss a topic deletion, and then sends to it. The send comes after the tombstone's grace period (the
+    /// time after a deletion in which new messages are still deleted with the topic). Random faults rarely produce this
+    /// case, and later deletions would hide its effects.
+    fn simulate_missed_deletion(&mut self) {
         let set = self.any_set();
         faults::cut_off_until(self, set, NEVER_MS);
         let until_ms = now_ms() + TOMBSTONE_GRACE_MS + 2_000;
@@ -283,7 +293,7 @@ impl ClusterRun {
             (now_ms() >= until_ms).then_some(())
         });
         let host = self.world.routed_host(set);
-        self.start(set, host, SEND);
+        self.spawn_work(set, host, SEND);
         self.tick();
         self.heal();
     }
@@ -296,7 +306,11 @@ impl ClusterRun {
         self.world.rng.usize(..SETS)
     }
 
-    fn operator(&mut self, set: usize, host: usize) -> BoxFuture<'static, Option<Operator>> {
+    fn connect_operator(
+        &mut self,
+        set: usize,
+        host: usize,
+    ) -> BoxFuture<'static, Option<Operator>> {
         let client = self.world.connect(set, host);
         let (catalog, model) = (
             admin_catalog_client(&self.world.network),
@@ -312,8 +326,8 @@ impl ClusterRun {
         .boxed()
     }
 
-    fn start(&mut self, set: usize, host: usize, work: Work) {
-        let operator = self.operator(set, host);
+    fn spawn_work(&mut self, set: usize, host: usize, work: Work) {
+        let operator = self.connect_operator(set, host);
         self.tasks.push(
             self.world
                 .runtime
@@ -324,7 +338,8 @@ impl ClusterRun {
     /// Returns a future that runs `cluster init`, or `None` unless each set has a master.
     fn prepare_init(&mut self) -> Option<BoxFuture<'static, Option<()>>> {
         let sets = 0..self.world.sets.len();
-        let at_master = |set: usize| Some(self.operator(set, self.world.sets[set].master()?));
+        let at_master =
+            |set: usize| Some(self.connect_operator(set, self.world.sets[set].master()?));
         let masters: Vec<_> = sets.map(at_master).collect::<Option<_>>()?;
         let id = format!("catalog-{}", self.model.get().losses.len());
         Some(
@@ -361,7 +376,7 @@ impl ClusterRun {
         self.retry_until(
             &format!("the work at {}", std::panic::Location::caller()),
             |run| {
-                let operator = run.operator(set, run.world.sets[set].master()?);
+                let operator = run.connect_operator(set, run.world.sets[set].master()?);
                 run.wait_for(async move { work(operator.await?).await })
             },
         );
@@ -396,8 +411,8 @@ impl ClusterRun {
         for set in 0..self.world.sets.len() {
             for host in 0..self.world.sets[set].hosts.len() {
                 if self.update_term(set, host) {
-                    self.start(set, host, READ);
-                    self.start(set, host, SEND);
+                    self.spawn_work(set, host, READ);
+                    self.spawn_work(set, host, SEND);
                 }
             }
         }
@@ -410,44 +425,44 @@ impl ClusterRun {
         let set = &self.world.sets[set];
         let host = &set.hosts[host];
         let (mut model, network) = (self.model.get(), self.world.network.get());
-        let earlier = model
+        let previous_term = model
             .terms
             // After a restart, the recorded term belongs to an earlier process and is ignored.
             .remove(&host.node())
-            .filter(|term| term.starts == host.starts);
+            .filter(|term| term.starts == host.start_count);
         if !host.is_up() {
             return false;
         }
         let is_master = !host.broker().config.get().is_slave();
         let has_catalog = !model.is_catalog_lost() && model.is_initialized;
         let reaches_catalog = has_catalog && network.reaches_leader(host.node());
-        let continued_term = earlier.filter(|term| term.is_master == is_master);
+        let continued_term = previous_term.filter(|term| term.is_master == is_master);
         let mut term = continued_term.unwrap_or_else(|| {
             // The term may have begun at any time during the last tick.
-            let begun_ms = now_ms() - QUIET_TICK.as_millis() as i64;
-            let is_handover = earlier.is_some()
+            let started_ms = now_ms() - QUIET_TICK.as_millis() as i64;
+            let is_handover = previous_term.is_some()
                 && network.handover_epoch == Some(network.elected_set().epoch - 1);
-            // Before it serves, the broker must apply the catalog changes acknowledged before `awaited_ms`; 0 requires
+            // Before it serves, the broker must apply the catalog changes acknowledged before this time; 0 requires
             // nothing. A new master must catch up fully, except after a planned handover.
-            let awaited_ms = if is_master && has_catalog && !is_handover {
-                begun_ms
-            } else if earlier.is_none() && reaches_catalog {
-                // A starting slave waits only for its master, which may lag. A slave with an empty store must reach a
-                // name server to learn that a catalog exists.
+            let initial_horizon_ms = if is_master && has_catalog && !is_handover {
+                started_ms
+            } else if previous_term.is_none() && reaches_catalog {
+                // A slave that has just started needs only what its master has applied. Even that is required only if
+                // it reaches the name servers: with an empty store, it cannot otherwise know that a catalog exists.
                 let master = set
                     .master()
                     .and_then(|master| model.terms.get(&set.hosts[master].node()));
-                master.map_or(0, |master| master.followed_ms)
+                master.map_or(0, |master| master.followed_horizon_ms)
             } else {
                 0
             };
             RoleTerm {
-                begun_ms,
-                starts: host.starts,
+                started_ms,
+                starts: host.start_count,
                 is_master,
-                awaited_ms,
+                initial_horizon_ms,
                 waits_for_ever: set.scenario.waits_for_catalog,
-                followed_ms: 0,
+                followed_horizon_ms: 0,
                 disturbed_ms: now_ms(),
             }
         });

@@ -1,9 +1,9 @@
 //! The expected state of the cluster simulation. From the answers that operators and producers got, it derives which
 //! settings a broker may report and which messages must survive.
 //!
-//! Brokers apply the catalog (the cluster-wide metadata) with a lag. A broker's *horizon* is the time before which it
-//! must have applied every acknowledged change. Deleting a topic on all broker sets leaves a *tombstone* in the
-//! catalog.
+//! The name servers hold the *catalog* (the cluster-wide metadata). Each broker *set* (a master and its slaves) follows
+//! it, applying its changes with a lag. A broker's *horizon* is a point in time: the broker must have applied every
+//! change that was acknowledged before it. Deleting a topic on all sets leaves a *tombstone* in the catalog.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::settings::Setting;
 
 /// A running master applies a catalog change within this time.
 const MAX_APPLY_LAG_MS: i64 = 1_000;
-/// The default of `catalogWaitMillis`.
+/// How long a broker normally waits for the catalog before it serves anyway: the default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
 /// A tombstone also deletes the messages that a set stored up to this long after the deletion.
 pub(super) const TOMBSTONE_GRACE_MS: i64 = 10_000;
@@ -26,7 +26,7 @@ pub(super) const NEVER_MS: i64 = i64::MAX / 2;
 /// A request, as its sender sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
-    pub(super) begun_ms: i64,
+    pub(super) started_ms: i64,
     /// The latest time at which the request can take effect in the catalog.
     pub(super) ended_ms: i64,
     pub(super) outcome: Outcome,
@@ -35,7 +35,7 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) fn begin() -> Self {
         Self {
-            begun_ms: now_ms(),
+            started_ms: now_ms(),
             ended_ms: NEVER_MS,
             outcome: Outcome::Unknown,
         }
@@ -55,6 +55,7 @@ impl Attempt {
     }
 }
 
+/// An operator's request to change a setting.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) setting: Setting,
@@ -92,17 +93,16 @@ pub(super) struct CatalogLoss {
 /// A period in which a broker runs without a restart or a role change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoleTerm {
-    pub(super) begun_ms: i64,
+    pub(super) started_ms: i64,
     /// How often the broker had started when the term began.
     pub(super) starts: u32,
     pub(super) is_master: bool,
-    /// At the start of the term, the broker must wait with serving until it has applied the changes acknowledged before
-    /// this time.
-    pub(super) awaited_ms: i64,
+    /// The horizon that the broker waits to reach at the start of the term, before it serves requests.
+    pub(super) initial_horizon_ms: i64,
     /// Whether that wait is unlimited, instead of ending after `CATALOG_WAIT_MS`.
     pub(super) waits_for_ever: bool,
-    /// The broker has had enough time to apply the changes acknowledged before this time.
-    pub(super) followed_ms: i64,
+    /// The horizon that the broker has had enough time to reach by following the catalog.
+    pub(super) followed_horizon_ms: i64,
     /// When the broker was last unable to follow the catalog.
     pub(super) disturbed_ms: i64,
 }
@@ -110,20 +110,20 @@ pub(super) struct RoleTerm {
 impl RoleTerm {
     /// If the broker serves requests now, it must have applied all changes acknowledged before the returned time.
     pub(super) fn horizon_ms(&self) -> i64 {
-        if self.waits_for_ever || now_ms() < self.begun_ms + CATALOG_WAIT_MS {
-            self.followed_ms.max(self.awaited_ms)
+        if self.waits_for_ever || now_ms() < self.started_ms + CATALOG_WAIT_MS {
+            self.followed_horizon_ms.max(self.initial_horizon_ms)
         } else {
-            self.followed_ms
+            self.followed_horizon_ms
         }
     }
 
-    /// Advances `followed_ms` once the broker has been undisturbed for long enough to finish a delayed call and apply
-    /// the changes.
+    /// Called on each simulation tick. Advances the horizon if the broker has been able to follow the catalog for long
+    /// enough to finish a delayed call and apply its result.
     pub(super) fn pass_tick(&mut self, can_follow: bool) {
         if !can_follow {
             self.disturbed_ms = now_ms();
         } else if now_ms() > self.disturbed_ms + MAX_DELAY_MS + MAX_APPLY_LAG_MS {
-            self.followed_ms = now_ms() - MAX_APPLY_LAG_MS;
+            self.followed_horizon_ms = now_ms() - MAX_APPLY_LAG_MS;
         }
     }
 }
@@ -153,14 +153,14 @@ impl ClusterModel {
         let is_current = |term: &RoleTerm| {
             self.terms
                 .get(&node)
-                .is_some_and(|now| now.begun_ms == term.begun_ms)
+                .is_some_and(|current| current.started_ms == term.started_ms)
         };
         let Some(term) = term.filter(is_current) else {
             return 0;
         };
         // A broker does not wait for a catalog that is lost.
-        if self.losses_after(term.begun_ms).next().is_some() {
-            term.followed_ms
+        if self.losses_after(term.started_ms).next().is_some() {
+            term.followed_horizon_ms
         } else {
             term.horizon_ms()
         }
@@ -173,11 +173,13 @@ impl ClusterModel {
             .filter(move |loss| loss.rebuilt_ms >= at_ms)
     }
 
-    /// Whether a loss of the catalog may have undone this write. A write acknowledged by a master is in that master's
-    /// copy, so it survives wiped name servers. After a restore, however, a lagging set may accept the backup as
-    /// current and change it, and only one of the two histories is rebuilt.
+    /// Whether a loss of the catalog may have undone this write. A lost catalog is rebuilt from the masters' copies.
+    ///
+    /// If the name servers restarted empty, a write made through a master survives in that master's copy. If they were
+    /// restored from a backup, a lagging set may take the backup for current and change it. The history then forks,
+    /// only one branch survives, and so any write after the backup may be lost.
     fn may_be_lost(&self, write: &Write) -> bool {
-        self.losses_after(write.attempt.begun_ms)
+        self.losses_after(write.attempt.started_ms)
             .any(|loss| match loss.backup_ms {
                 Some(backup_ms) => backup_ms <= write.attempt.ended_ms,
                 // Only this setting is written directly to the name servers, and so may be in no master's copy.
@@ -196,11 +198,11 @@ impl ClusterModel {
         });
         // The last write that must be applied overwrites all writes that ended before it began. Without such a write,
         // the setting may also still be unset.
-        let last_begun_ms = must_be_applied.map(|write| write.attempt.begun_ms).max();
+        let last_started_ms = must_be_applied.map(|write| write.attempt.started_ms).max();
         writes
-            .filter(|write| Some(write.attempt.ended_ms) >= last_begun_ms)
+            .filter(|write| Some(write.attempt.ended_ms) >= last_started_ms)
             .map(|write| write.value)
-            .chain(last_begun_ms.is_none().then_some(Setting::ABSENT))
+            .chain(last_started_ms.is_none().then_some(Setting::ABSENT))
             .collect()
     }
 
@@ -215,12 +217,12 @@ impl ClusterModel {
     /// Whether the message was acknowledged, and no deletion of its topic can have removed it.
     pub(super) fn must_keep(&self, message: &Message) -> bool {
         let cannot_affect_message = |Deletion { set, attempt, .. }: &Deletion| match set {
-            Some(_) => attempt.ended_ms < message.attempt.begun_ms,
+            Some(_) => attempt.ended_ms < message.attempt.started_ms,
             None => {
                 // A tombstone spares a message if the master had already applied the tombstone, or if the message was
                 // sent after the grace period.
                 attempt.ended_ms < message.horizon_ms
-                    || attempt.ended_ms + TOMBSTONE_GRACE_MS < message.attempt.begun_ms
+                    || attempt.ended_ms + TOMBSTONE_GRACE_MS < message.attempt.started_ms
             }
         };
         message.attempt.outcome == Outcome::Acknowledged
@@ -233,7 +235,7 @@ impl ClusterModel {
         self.deletions_of(message)
             .any(|Deletion { set, attempt, .. }| {
                 attempt.outcome == Outcome::Acknowledged
-                    && message.attempt.is_acknowledged_before(attempt.begun_ms)
+                    && message.attempt.is_acknowledged_before(attempt.started_ms)
                     && (set.is_some() || !self.may_skip_tombstone(attempt, message))
             })
     }
@@ -248,10 +250,10 @@ impl ClusterModel {
         let may_be_stored_unaware = |later: &Message| {
             (later.topic, later.set) == (*topic, *set)
                 && later.attempt.outcome != Outcome::Refused
-                && later.attempt.ended_ms >= tombstone.begun_ms
+                && later.attempt.ended_ms >= tombstone.started_ms
                 && later.horizon_ms <= tombstone.ended_ms
         };
-        self.losses_after(tombstone.begun_ms).next().is_some()
+        self.losses_after(tombstone.started_ms).next().is_some()
             || self.messages.iter().any(may_be_stored_unaware)
     }
 }

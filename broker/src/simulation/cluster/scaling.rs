@@ -29,7 +29,7 @@ use super::topics::{number_of, topic_request};
 use super::{ClusterRun, Operator, SETTLING_TICKS};
 
 const TOPIC: &str = "Leaving";
-const PRODUCERS: &str = "Undecided";
+const PRODUCER_GROUP: &str = "Undecided";
 const READER: QueueReader<'static> = QueueReader {
     group: "Staying",
     topic: TOPIC,
@@ -52,7 +52,7 @@ enum RemovalMethod {
 pub(super) struct Traffic {
     last_message_number: usize,
     ledger: Ledger<usize>,
-    open: BTreeMap<usize, OpenTransaction>,
+    open_transactions: BTreeMap<usize, OpenTransaction>,
 }
 
 #[derive(Clone)]
@@ -73,11 +73,13 @@ impl ClusterRun {
         log_event(format_args!("{TOPIC} leaves set {set} by {method:?}"));
         self.retry_at_master(set, |operator| operator.send_pending_messages().boxed());
         (0..SETTLING_TICKS).for_each(|_| self.tick());
-        self.retry_at_master(set, move |operator| operator.close_queue(method).boxed());
+        self.retry_at_master(set, move |operator| {
+            operator.close_queue_for_sends(method).boxed()
+        });
         self.retry_until("a queue in which nothing remains", |run| {
             inject_random_fault(&mut run.world.sets[set], &RESTARTS);
             heal_all(&mut run.world.sets[set]);
-            let operator = run.operator(set, run.world.sets[set].master()?);
+            let operator = run.connect_operator(set, run.world.sets[set].master()?);
             run.wait_for(async move {
                 let mut operator = operator.await?;
                 operator.consume().await?;
@@ -92,8 +94,8 @@ impl ClusterRun {
 }
 
 impl Operator {
-    /// Creates the topic and the group, and sends two timers and two half messages. Here and below, `None` means that
-    /// the step failed and is retried.
+    /// Creates the topic and the group, sends two timed messages, and opens two transactions. In all methods of
+    /// `Operator`, `None` means that the step failed and will be retried.
     async fn send_pending_messages(mut self) -> Option<()> {
         for request in [
             topic_request(TOPIC),
@@ -111,20 +113,20 @@ impl Operator {
         Some(())
     }
 
-    /// Returns the number of the message, and the answer.
+    /// Sends a message whose body is the next sequence number. Returns that number and the broker's answer.
     async fn send_numbered(
         &self,
         sys_flag: i32,
-        pairs: &[(&str, &str)],
+        extra_properties: &[(&str, &str)],
     ) -> Option<(usize, Command)> {
         self.model.get().scaling.last_message_number += 1;
         let number = self.model.get().scaling.last_message_number;
         let mut properties = PropertiesBuf::new();
-        for (name, value) in pairs {
+        for (name, value) in extra_properties {
             properties.push(name, value);
         }
         let header = SendMessageRequestV2(SendMessageRequest {
-            producer_group: PRODUCERS,
+            producer_group: PRODUCER_GROUP,
             topic: TOPIC,
             sys_flag,
             born_timestamp: START_MS + now_ms(),
@@ -140,13 +142,16 @@ impl Operator {
     }
 
     async fn begin_transaction(&mut self) -> Option<()> {
-        let properties = [(property::TRAN_MSG, "true"), (property::PGROUP, PRODUCERS)];
+        let properties = [
+            (property::TRAN_MSG, "true"),
+            (property::PGROUP, PRODUCER_GROUP),
+        ];
         let (number, answer) = self
             .send_numbered(sys_flag::message::TRANSACTION_PREPARED, &properties)
             .await?;
         let stored: SendMessageResponse<'_> = answer.header().unwrap();
         let header = EndTransactionRequest {
-            producer_group: PRODUCERS,
+            producer_group: PRODUCER_GROUP,
             tran_state_table_offset: stored.queue_offset,
             commit_log_offset: stored.msg_id.parse::<OffsetId>().unwrap().physical_offset,
             commit_or_rollback: TRANSACTION_COMMIT,
@@ -157,17 +162,21 @@ impl Operator {
             commit_at_ms: now_ms() + self.client.rng.i64(0..MAX_OPEN_MS),
             commit: Command::request_with(request::END_TRANSACTION, &header),
         };
-        self.model.get().scaling.open.insert(number, transaction);
+        self.model
+            .get()
+            .scaling
+            .open_transactions
+            .insert(number, transaction);
         Some(())
     }
 
     async fn commit_due_transactions(&self) {
-        let open = self.model.get().scaling.open.clone();
+        let open = self.model.get().scaling.open_transactions.clone();
         for (number, transaction) in open {
             if transaction.commit_at_ms <= now_ms()
                 && self.client.call(transaction.commit).await.ok().is_some()
             {
-                self.model.get().scaling.open.remove(&number);
+                self.model.get().scaling.open_transactions.remove(&number);
             }
         }
     }
@@ -210,7 +219,7 @@ impl Operator {
         items.is_empty().then_some(())
     }
 
-    async fn close_queue(self, method: RemovalMethod) -> Option<()> {
+    async fn close_queue_for_sends(self, method: RemovalMethod) -> Option<()> {
         let name = self.client.scenario.name;
         match method {
             RemovalMethod::Resize => {

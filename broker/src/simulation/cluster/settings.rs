@@ -1,6 +1,7 @@
-//! The settings workload of the cluster simulation. It covers each kind of entry in the catalog (the cluster-wide
-//! metadata) with a numeric setting. Operators write a setting through any broker, read it from any other, and check
-//! the value against the history of writes.
+//! The settings workload of the cluster simulation. For each kind of entry in the catalog (the cluster-wide metadata),
+//! it picks one `Setting` and treats it as a register that holds a number. Simulated operators write a setting through
+//! any broker, read it from any other, and check the value against the history of writes. A "set" is a broker set: a
+//! master and its slaves.
 
 use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;
@@ -30,7 +31,7 @@ const KEY: &str = "maxOffsets";
 const FILTER: &str = "chosen";
 const FILTER_VERSIONS: i64 = 4;
 const PARAMETER: &str = "value";
-/// Values start here, so that no quota refuses a send.
+/// Written values start here. Some settings are quotas, and these values are too high to throttle anything.
 const FIRST_VALUE: i64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +131,8 @@ impl Operator {
     /// Sends the change and returns its outcome, or `None` if a preparatory step failed.
     async fn write(&self, setting: Setting, value: i64) -> Option<Outcome> {
         let request = match (setting, value) {
-            // The empty list of sets leaves the topic's queues unchanged everywhere.
+            // `SETS_FIELD` lists the sets whose queue counts the request changes. Leaving it empty changes only the
+            // attribute.
             (Setting::Attribute(key), _) => topic_request(PERMANENT_TOPIC)
                 .with_ext(SETS_FIELD, "")
                 .with_ext("attributes", &attribute_change(key, value)),
@@ -167,7 +169,7 @@ impl Operator {
                     .with_body(user.into_bytes())
             }
             (Setting::Drained(set), _) => {
-                return self.write_state(set, value == Setting::PRESENT).await;
+                return self.write_drain_state(set, value == Setting::PRESENT).await;
             }
         };
         Some(self.client.call(request).await.outcome())
@@ -215,7 +217,7 @@ impl Operator {
     }
 
     /// Performs the last step of `mqadmin broker drain`, or `broker resume`. Both write directly to the name servers.
-    async fn write_state(&self, set: &str, is_drained: bool) -> Option<Outcome> {
+    async fn write_drain_state(&self, set: &str, is_drained: bool) -> Option<Outcome> {
         let content = self.read_catalog().await?;
         let mut entry: SetEntry = content.get(set).unwrap()?;
         // A sealed set refuses new messages.
@@ -295,8 +297,8 @@ impl Operator {
                 attached.map(|attached| attached.attachment.parameters[PARAMETER].parse().unwrap())
             }
             Setting::BrokerKey => {
-                // A broker returns its configuration even before it serves other requests, so probe with a topic read
-                // first.
+                // A broker returns its configuration even while it is still catching up with the catalog, when the
+                // value may be stale. A successful topic read shows that it is past that stage.
                 client.call(read_topic).await.ok()?;
                 let answer = client
                     .call(Command::request(request::GET_BROKER_CONFIG))
@@ -359,9 +361,11 @@ impl Operator {
         values
     }
 
-    /// Panics unless the history of writes allows `value`. Brokers apply writes with a lag: only those acknowledged
-    /// before the broker's horizon must be visible. The horizon follows from `term`, the broker's period without a
-    /// restart or role change in which the request started.
+    /// Panics unless the history of writes allows a read to return `value`. Brokers apply writes with a lag, so only
+    /// the writes acknowledged before a certain time, the broker's *horizon*, must be visible.
+    ///
+    /// `term` is the broker's period without restart or role change in which the read started. If that period has
+    /// ended, no write is required to be visible.
     pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));

@@ -1,5 +1,8 @@
 //! The topic workload of the cluster simulation. Creates and deletes topics on one broker set (a master and its slaves)
-//! or on all, sends to them, and checks that the right messages survive. `None` means that a request failed.
+//! or on both, `a` and `b`, sends to them, and checks that the right messages survive.
+//!
+//! An `Operator` is a simulated client that is connected to one broker; `client.scenario.name` is that broker's set. It
+//! records its requests in the *model*, the expected state. A method returns `None` if a request failed.
 
 use std::collections::BTreeSet;
 
@@ -107,9 +110,10 @@ impl Operator {
         join_all(sends).await.into_iter().collect()
     }
 
-    /// Sends a message, and records the attempt in the model (the expected state). The horizon and log offset are
-    /// filled in from the answer.
+    /// Sends a message whose body is its index in the model, and records the attempt there. `horizon_ms` and
+    /// `log_offset` are filled in after the answer.
     pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
+        // A term is a period in which the broker keeps its role.
         let (set, term) = (self.client.scenario.name, self.term());
         let number = self.model.get().messages.len();
         self.model.get().messages.push(Message {
@@ -125,14 +129,14 @@ impl Operator {
             .log_event(format!("message {number} to {topic} is {outcome:?}"));
         self.model.get().messages[number].attempt.end(outcome);
         let answer = answer.0?;
-        // Record the broker's horizon, the time up to which it must have applied metadata changes. It follows from
-        // `term`, the broker's current period in its role, which does not apply if the send was forwarded to a new
-        // master.
+        // When it answered, the broker must have applied all metadata changes acknowledged before some time, its
+        // horizon. The model derives that from the broker's term. A forwarded send was handled by another broker, so
+        // this term says nothing about it.
         let term = term.filter(|_| !answer.ext.contains(FORWARDED));
         let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
         self.model.get().messages[number].horizon_ms = horizon_ms;
-        // The answer shows whether the broker considers its set drained (closed for sends). Check that against the
-        // operators' writes.
+        // The answer shows whether the broker considers its set drained (closed for sends). Assert that the drain
+        // commands so far allow that state.
         if answer.remark().contains("is draining") {
             self.check(Setting::Drained(set), Setting::PRESENT, term);
         }

@@ -1,5 +1,6 @@
-//! Scripted simulation tests of gray failures, such as a slow disk or an unreachable master, on three brokers with an
-//! elected master and synchronous flush. Time is simulated, so the tests can assert exact limits on the downtime.
+//! Scripted simulation tests of gray failures, such as a slow disk or an unreachable master, on one broker set: three
+//! brokers with an elected master and synchronous flush. Time is simulated, so the tests can assert exact limits on the
+//! downtime. The first argument of `run` is the random seed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,9 +22,10 @@ struct Episode(World);
 impl Episode {
     fn new(mut world: World) -> Self {
         let scenario = Scenario {
-            roles: Topology::Elected,
-            flushes_each_change: true,
-            quick_starts: u16::MAX,
+            topology: Topology::Elected,
+            uses_sync_flush: true,
+            // A bit mask: every start of a broker has `quickFailover` on.
+            quick_failover_bits: u16::MAX,
             access: Access::Open,
             uses_archive: false,
             has_catalog: false,
@@ -32,43 +34,46 @@ impl Episode {
         log_event(format_args!("{scenario:?}"));
         world.add_set(scenario);
         world.finish_set_up(0);
-        world.tick = BUSY_TICK;
+        world.tick_length = BUSY_TICK;
         let mut episode = Self(world);
         episode.send_for(4_000);
         episode.assert_roles(0, [0, 1, 2]);
         episode
     }
 
-    fn set(&mut self) -> &mut SimulatedSet {
+    fn broker_set(&mut self) -> &mut SimulatedSet {
         &mut self.0.sets[0]
     }
 
-    fn slow_down(&mut self, host: usize, delay: Duration, for_ms: i64) {
-        self.set().hosts[host].syncs.slow_down(delay, for_ms);
+    /// Makes each fsync of `host` take `delay` for the next `for_ms`. `Duration::MAX` makes the disk hang.
+    fn slow_down_disk(&mut self, host: usize, delay: Duration, for_ms: i64) {
+        self.broker_set().hosts[host].syncs.slow_down(delay, for_ms);
     }
 
     /// Sends messages for `ms`. Returns the longest interval in which no message became durable, in ms.
     fn send_for(&mut self, ms: i64) -> i64 {
-        let (end_ms, mut last_ms, mut longest_ms) = (now_ms() + ms, now_ms(), 0);
-        let mut durable = 0;
+        let (end_ms, mut last_progress_ms, mut longest_gap_ms) = (now_ms() + ms, now_ms(), 0);
+        let mut durable_offset = 0;
         while now_ms() < end_ms {
             self.0.start_at_master(0, actors::SEND);
             (0..4).for_each(|_| self.0.tick());
-            longest_ms = longest_ms.max(now_ms() - last_ms);
-            let set = self.set();
+            longest_gap_ms = longest_gap_ms.max(now_ms() - last_progress_ms);
+            let set = self.broker_set();
             if let Some(master) = set.master().map(|master| &set.hosts[master]) {
                 let flushed = master.broker().store.log().flushed_offset().get();
-                if flushed.min(master.confirmed_offset()) > durable {
-                    (durable, last_ms) = (flushed.min(master.confirmed_offset()), now_ms());
+                if flushed.min(master.confirmed_offset()) > durable_offset {
+                    (durable_offset, last_progress_ms) =
+                        (flushed.min(master.confirmed_offset()), now_ms());
                 }
             }
         }
-        longest_ms
+        longest_gap_ms
     }
 
+    /// Asserts which broker is master, and which brokers are in sync, according to the name servers.
     #[track_caller]
     fn assert_roles<const N: usize>(&mut self, master: i64, in_sync: [i64; N]) {
-        let committed = self.set().network.get().elected_set();
+        let committed = self.broker_set().network.get().elected_set();
         assert_eq!(
             (committed.master, committed.in_sync),
             (Some(master), BTreeSet::from(in_sync))
@@ -77,19 +82,22 @@ impl Episode {
 
     /// The (epoch, version) pair, which increases with each change of the master or of the in-sync set.
     fn version(&mut self) -> (i64, i64) {
-        let committed = self.set().network.get().elected_set();
+        let committed = self.broker_set().network.get().elected_set();
         (committed.epoch, committed.version)
     }
 
-    fn sickness(&mut self, host: usize) -> Option<MachineFault> {
-        self.set().hosts[host].broker().replication.machine_fault()
+    fn detected_fault(&mut self, host: usize) -> Option<MachineFault> {
+        self.broker_set().hosts[host]
+            .broker()
+            .replication
+            .machine_fault()
     }
 
-    /// Checks that nothing was lost.
+    /// Heals all faults, and checks that nothing was lost.
     fn finish(mut self) {
-        faults::heal_all(self.set());
-        self.0.tick = QUIET_TICK;
-        self.0.finish(0);
+        faults::heal_all(self.broker_set());
+        self.0.tick_length = QUIET_TICK;
+        self.0.run_final_checks(0);
     }
 }
 
@@ -97,10 +105,10 @@ impl Episode {
 fn a_master_whose_disk_hangs_is_replaced_within_6_s_and_comes_back() {
     run(0, |world| {
         let mut episode = Episode::new(world);
-        episode.slow_down(0, Duration::MAX, 9_000);
+        episode.slow_down_disk(0, Duration::MAX, 9_000);
         assert!(episode.send_for(8_000) < 6_000);
         episode.assert_roles(1, [1, 2]);
-        assert_eq!(episode.sickness(0), Some(MachineFault::HungDisk));
+        assert_eq!(episode.detected_fault(0), Some(MachineFault::HungDisk));
         episode.send_for(4_000);
         episode.assert_roles(1, [0, 1, 2]);
         episode.finish();
@@ -111,10 +119,10 @@ fn a_master_whose_disk_hangs_is_replaced_within_6_s_and_comes_back() {
 fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
     run(0, |world| {
         let mut episode = Episode::new(world);
-        block_ports_of(episode.set(), 0);
+        block_ports_of(episode.broker_set(), 0);
         assert!(episode.send_for(10_000) < 6_000);
         episode.assert_roles(1, [0, 1, 2]);
-        assert_eq!(episode.sickness(0), Some(MachineFault::Unreachable));
+        assert_eq!(episode.detected_fault(0), Some(MachineFault::Unreachable));
         episode.finish();
     });
 }
@@ -123,10 +131,10 @@ fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
 fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
     run(0, |world| {
         let mut episode = Episode::new(world);
-        episode.slow_down(0, SLOW_SYNC, 8_000);
+        episode.slow_down_disk(0, SLOW_SYNC, 8_000);
         assert!(episode.send_for(30_000) < 2_000);
         episode.assert_roles(1, [1, 2]);
-        assert_eq!(episode.sickness(0), Some(MachineFault::SlowDisk));
+        assert_eq!(episode.detected_fault(0), Some(MachineFault::SlowDisk));
         episode.send_for(10_000);
         episode.assert_roles(1, [0, 1, 2]);
         episode.finish();
@@ -135,12 +143,12 @@ fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
 
 /// Slows the disk of slave 1 until it leaves the in-sync set, then kills `victim`. Slave 1 must rejoin, with `survivor`
 /// as master.
-fn slow_slave_and_death(world: World, victim: usize, survivor: i64) {
+fn slow_down_slave_then_kill(world: World, victim: usize, survivor: i64) {
     let mut episode = Episode::new(world);
-    episode.slow_down(1, SLOW_SYNC, FOREVER_MS);
+    episode.slow_down_disk(1, SLOW_SYNC, FOREVER_MS);
     assert!(episode.send_for(6_000) < 1_000);
     episode.assert_roles(0, [0, 2]);
-    episode.set().hosts[victim].kill();
+    episode.broker_set().hosts[victim].kill();
     assert!(episode.send_for(5_000) < 3_000);
     episode.assert_roles(survivor, [1, survivor]);
     episode.finish();
@@ -148,8 +156,8 @@ fn slow_slave_and_death(world: World, victim: usize, survivor: i64) {
 
 #[test]
 fn a_slow_slave_leaves_the_set_and_is_back_when_another_member_dies() {
-    run(0, |world| slow_slave_and_death(world, 2, 0));
-    run(0, |world| slow_slave_and_death(world, 0, 2));
+    run(0, |world| slow_down_slave_then_kill(world, 2, 0));
+    run(0, |world| slow_down_slave_then_kill(world, 0, 2));
 }
 
 #[test]
@@ -158,12 +166,12 @@ fn nothing_changes_for_one_sync_of_2_s_or_when_all_disks_are_slow_or_hang() {
         let mut episode = Episode::new(world);
         let version = episode.version();
         for host in 0..2 {
-            episode.slow_down(host, Duration::MAX, 2_000);
+            episode.slow_down_disk(host, Duration::MAX, 2_000);
             episode.send_for(4_000);
         }
-        (0..3).for_each(|host| episode.slow_down(host, SLOW_SYNC, 8_000 + 500 * host as i64));
+        (0..3).for_each(|host| episode.slow_down_disk(host, SLOW_SYNC, 8_000 + 500 * host as i64));
         episode.send_for(10_000);
-        (0..3).for_each(|host| episode.slow_down(host, Duration::MAX, 6_000));
+        (0..3).for_each(|host| episode.slow_down_disk(host, Duration::MAX, 6_000));
         episode.send_for(10_000);
         assert_eq!(episode.version(), version);
         episode.finish();
