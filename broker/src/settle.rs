@@ -24,7 +24,7 @@ impl Broker {
     pub async fn settle(self: &Arc<Self>) {
         let work = async {
             self.dispatched_and_indexed().await;
-            self.delay.next_round().await;
+            self.delay.wait_for_next_round().await;
             let broker = self.clone();
             // Errors are ignored here: the periodic journal task retries and logs them.
             let _ = tokio::task::spawn_blocking(move || {

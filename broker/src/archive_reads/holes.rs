@@ -91,7 +91,7 @@ impl ArchiveReads {
     async fn is_unrecorded_gap(&self, topic_name: &str, position: Hole) -> io::Result<bool> {
         let entry = self
             .archived
-            .look(topic_name, Clone::clone)
+            .with_entry(topic_name, Clone::clone)
             .unwrap_or_default();
         let offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);

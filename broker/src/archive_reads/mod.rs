@@ -209,7 +209,7 @@ impl Archive for ArchiveReads {
     fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64> {
         let listed = self
             .archived
-            .look(topic, |entry| entry.queues.get(&queue_id).cloned());
+            .with_entry(topic, |entry| entry.queues.get(&queue_id).cloned());
         match listed.flatten() {
             Some(offsets) => {
                 offsets
@@ -224,7 +224,9 @@ impl Archive for ArchiveReads {
     /// Whether the archive replaces the topic's local messages at this log offset. A restore from a backup drops local
     /// messages that the archive also has.
     fn replaces(&self, topic: &str, log_offset: i64) -> bool {
-        let restored = self.archived.look(topic, |entry| entry.restored.clone());
+        let restored = self
+            .archived
+            .with_entry(topic, |entry| entry.restored.clone());
         restored
             .flatten()
             .is_some_and(|log| log.contains(&log_offset))

@@ -80,7 +80,7 @@ impl ArchiveReads {
         if !self.offsets(topic, queue_id).contains(&offset) {
             return None;
         }
-        self.archived.look(topic, |entry| {
+        self.archived.with_entry(topic, |entry| {
             let offsets = entry.queues.get(&queue_id)?;
             let fraction =
                 (offset - offsets.start) as f64 / (offsets.end - 1 - offsets.start).max(1) as f64;

@@ -76,7 +76,7 @@ impl Archiver {
             .min(self.store.dispatcher().position().get());
         let archived = self
             .archived
-            .look(topic, |entry| (entry.end(), entry.queues.clone()));
+            .with_entry(topic, |entry| (entry.end(), entry.queues.clone()));
         let (previous_end, archived_queues) = archived.unwrap_or_default();
         let reader = self.store.reader();
         let repairs_before = reader.corrected_entries();

@@ -42,7 +42,11 @@ impl Archiver {
     pub(super) fn collect_deletion_batches(&self, deletions: &mut Deletions) {
         deletions.retain(|_, batch| !batch.segments.is_empty());
         for topic in self.archived.topics() {
-            if self.archived.look(&topic, |entry| entry.retired.is_empty()) == Some(false) {
+            if self
+                .archived
+                .with_entry(&topic, |entry| entry.retired.is_empty())
+                == Some(false)
+            {
                 deletions
                     .entry(topic)
                     .or_insert_with_key(|topic| DeletionBatch {
@@ -91,7 +95,7 @@ impl Archiver {
         // Keep only segments that are still retired: another broker may have been master since the batch was created,
         // and changed that.
         segments.retain(|segment| {
-            self.archived.look(topic, |entry| {
+            self.archived.with_entry(topic, |entry| {
                 entry.retired.contains_key(&segment.upload_id)
             }) == Some(true)
         });

@@ -74,7 +74,7 @@ impl Archiver {
         let watermark_result = self.raise_low_watermark(topic).await;
         let purged_below = self
             .archived
-            .look(topic, |entry| Some(entry.purged.as_ref()?.below));
+            .with_entry(topic, |entry| Some(entry.purged.as_ref()?.below));
         self.retire_below(topic, purged_below.flatten().unwrap_or(0))
             .await?;
         let cached = self.load_manifest(&mut manifests, topic).await?;
@@ -84,7 +84,7 @@ impl Archiver {
             self.save_manifest(topic, cached).await?;
         }
         // The journal has no entry for the topic any more, so stop maintaining its manifest.
-        if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
+        if !is_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
         watermark_result
@@ -136,7 +136,7 @@ impl Archiver {
     pub(super) fn topics_without_purge_watermark(&self) -> Vec<String> {
         let lacks_watermark = |entry: &ArchivedTopic| entry.is_in_use() && entry.purged.is_none();
         let mut topics = self.archived.topics();
-        topics.retain(|topic| self.archived.look(topic, lacks_watermark) == Some(true));
+        topics.retain(|topic| self.archived.with_entry(topic, lacks_watermark) == Some(true));
         topics
     }
 

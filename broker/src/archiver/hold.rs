@@ -304,7 +304,11 @@ impl Archiver {
             let dropped = self.messages_in(topic, self.unarchived_from(topic)..oldest_file_end)?;
             let messages = count_offsets(&dropped);
             if messages > 0 {
-                let total = self.archived.look(topic, |entry| entry.lost).unwrap_or(0) + messages;
+                let total = self
+                    .archived
+                    .with_entry(topic, |entry| entry.lost)
+                    .unwrap_or(0)
+                    + messages;
                 write_edits(
                     &mut writer,
                     topic,

@@ -261,7 +261,7 @@ impl Archiver {
         for gap in gaps {
             let messages = self
                 .archived
-                .look(topic, |entry| {
+                .with_entry(topic, |entry| {
                     entry
                         .losses
                         .count_not_lost(gap.queue_id, gap.offsets.clone())

@@ -70,7 +70,7 @@ impl Archiver {
         timeout: Duration,
     ) -> Result<(), Refusal> {
         // `None` if the topic is not archived. Retired segments are no longer read, but their objects await deletion.
-        let has_objects = self.archived.look(topic, |entry| {
+        let has_objects = self.archived.with_entry(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
         // Nothing to save if the topic is not archived, or if it has no objects and this broker is not the owner. The

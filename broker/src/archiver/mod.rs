@@ -200,7 +200,9 @@ impl Archiver {
 
     /// A copy of the journal's archive state for a topic, including its segment list.
     fn entry(&self, topic: &str) -> ArchivedTopic {
-        self.archived.look(topic, Clone::clone).unwrap_or_default()
+        self.archived
+            .with_entry(topic, Clone::clone)
+            .unwrap_or_default()
     }
 
     /// Computes edits from a topic's current entry and writes them, all under the journal's write lock.
@@ -231,7 +233,10 @@ impl Archiver {
 
     /// The log offset from which a topic's messages still have to be archived.
     fn unarchived_from(&self, topic: &str) -> i64 {
-        let archived = self.archived.look(topic, ArchivedTopic::end).unwrap_or(0);
+        let archived = self
+            .archived
+            .with_entry(topic, ArchivedTopic::end)
+            .unwrap_or(0);
         archived
             .max(self.log.tables().low_watermarks.log_offset(topic))
             .max(self.store.log().min_offset().get())
@@ -240,7 +245,7 @@ impl Archiver {
     /// The retention time that the master has recorded in the journal, or `None` if the topic is not archived.
     fn recorded_hours(&self, topic: &str) -> Option<i64> {
         self.archived
-            .look(topic, |entry| entry.hours)
+            .with_entry(topic, |entry| entry.hours)
             .filter(|hours| *hours > 0)
     }
 
@@ -257,6 +262,6 @@ fn write_edits(
     topic: &str,
     edits: impl IntoIterator<Item = ArchiveEdit>,
 ) -> Result<(), Refusal> {
-    let changes = ArchiveEdit::changes(topic, edits, writer.max_queues_per_change());
+    let changes = ArchiveEdit::to_journal_changes(topic, edits, writer.max_queues_per_change());
     writer.write(changes)
 }

@@ -41,7 +41,7 @@ impl Archiver {
         let mut topic_names = BTreeSet::from_iter(self.archived.topics());
         let awaiting_deletion = topic_names
             .iter()
-            .filter_map(|topic| self.archived.look(topic, |entry| entry.retired.len()))
+            .filter_map(|topic| self.archived.with_entry(topic, |entry| entry.retired.len()))
             .sum();
         topic_names.retain(|topic| self.is_in_use(topic));
         topic_names.extend(backlogs.keys().cloned());
@@ -71,7 +71,7 @@ impl Archiver {
 
     /// Whether archiving is enabled for a topic, or the archive still has segments of it.
     pub(super) fn is_in_use(&self, topic: &str) -> bool {
-        self.archived.look(topic, ArchivedTopic::is_in_use) == Some(true)
+        self.archived.with_entry(topic, ArchivedTopic::is_in_use) == Some(true)
     }
 
     pub(super) fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicRetention {

@@ -169,7 +169,7 @@ impl Archiver {
         // of the log. So if the segment's range has left the log, a deletion cannot be ruled out.
         let may_be_deleted =
             self.store.is_deleted(topic, start) || start < self.store.log().min_offset();
-        let edits = self.archived.look(topic, |entry| {
+        let edits = self.archived.with_entry(topic, |entry| {
             (entry.end() == built.previous_end).then(|| edits_for(entry, &built))
         });
         let Some(edits) = edits.flatten().filter(|_| !may_be_deleted) else {
@@ -220,7 +220,10 @@ impl Archiver {
     async fn delete_unlisted(&self, uploads: &mut Uploads) {
         if let Some((topic, segment)) = uploads.unlisted.take()
             && let Some(storage) = &self.storage
-            && self.archived.look(&topic, |entry| entry.has(&segment)) != Some(true)
+            && self
+                .archived
+                .with_entry(&topic, |entry| entry.has(&segment))
+                != Some(true)
         {
             let _ = self
                 .with_timeout(SHORT_TIMEOUT, storage.delete(&segment.name(&topic)))

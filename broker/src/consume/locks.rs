@@ -61,7 +61,7 @@ impl Locking {
         // The requested queues that the client does not hold yet, and may take.
         let mut newly_locked = self
             .locks
-            .free_for(group, client, &body.mq_set, at_ms, has_left);
+            .lockable_by(group, client, &body.mq_set, at_ms, has_left);
         // Fail if changes cannot become durable. With elected masters this applies even to mere renewals: a master that
         // has lost its slaves may have been replaced by one that grants the same queues.
         if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {

@@ -100,7 +100,7 @@ impl Dedup {
         // Apply the current settings, and expire old entries.
         if have_topics_changed {
             let topics = &self.log.tables().topics;
-            let names = topics.names_with(|extras| window_ms(extras).is_some());
+            let names = topics.names_by_extras(|extras| window_ms(extras).is_some());
             let lengths_ms = names
                 .into_iter()
                 .filter_map(|topic| {

@@ -524,7 +524,7 @@ impl Replication {
         // External tables came from JSON files or from polling a master, and may be ahead of the log.
         let has_external_tables = !self.log.journal.is_source_of_tables();
         if has_external_tables {
-            self.delay.lower_to_ends(|queue_id| {
+            self.delay.clamp_to_queue_ends(|queue_id| {
                 self.store
                     .log_store()
                     .next_queue_offset(SCHEDULE_TOPIC, queue_id)

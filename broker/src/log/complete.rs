@@ -28,7 +28,7 @@ pub(crate) fn complete_from_exports(
         let before = tables.offsets.queues(&group, &topic);
         tables
             .offsets
-            .set(&group, &topic, &queues.into_iter().collect::<Vec<_>>());
+            .set_persisted(&group, &topic, &queues.into_iter().collect::<Vec<_>>());
         if before != tables.offsets.queues(&group, &topic) {
             lines.push(format!(
                 "the offsets of group {group} in topic {topic} are restored from {OFFSETS}"

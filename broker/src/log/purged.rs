@@ -27,9 +27,9 @@ impl Log {
         let edit = tables.low_watermarks.get(topic).and_then(|watermark| {
             tables
                 .archived
-                .look(topic, |entry| entry.purge(watermark, before_ms))?
+                .with_entry(topic, |entry| entry.purge_edit(watermark, before_ms))?
         });
-        let changes = ArchiveEdit::changes(topic, edit, writer.max_queues_per_change());
+        let changes = ArchiveEdit::to_journal_changes(topic, edit, writer.max_queues_per_change());
         writer.write(changes)?;
         Ok(durability.for_change_ending_at(writer.end()))
     }

@@ -23,7 +23,7 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
     for topic in topics {
         let entry = tables
             .archived
-            .look(&topic, Clone::clone)
+            .with_entry(&topic, Clone::clone)
             .unwrap_or_default();
         let mut unlisted = Vec::new();
         for queue in store.queues().of_topic(&topic) {

@@ -120,13 +120,13 @@ impl Quotas {
                 Owner::Topic,
                 tables
                     .topics
-                    .names_with(|extras| extras.attributes.is_some()),
+                    .names_by_extras(|extras| extras.attributes.is_some()),
             ),
             (
                 Owner::Group,
                 tables
                     .groups
-                    .names_with(|extras| extras.attributes.is_some()),
+                    .names_by_extras(|extras| extras.attributes.is_some()),
             ),
             (Owner::Account, tables.account_quotas.accounts()),
         ];

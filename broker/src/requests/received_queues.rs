@@ -37,7 +37,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
             .log
             .tables()
             .in_flight
-            .look(group, &topic, |topic_state| {
+            .with_topic(group, &topic, |topic_state| {
                 topic_state.queues.keys().copied().collect::<Vec<_>>()
             })
         {

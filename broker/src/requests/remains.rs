@@ -126,7 +126,7 @@ fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> 
         .filter(|(_, first_queue_id)| **first_queue_id == 0)
     {
         for group in broker.offsets.groups_of(topic) {
-            if broker.log.tables().receives(&group, topic) {
+            if broker.log.tables().consumes_by_pop(&group, topic) {
                 found.extend([(name::retry_topic(&group), 0), (name::dlq_topic(&group), 0)]);
             }
         }

@@ -165,7 +165,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     // Set if the broker stores the offsets itself: the log offset that must be durable before the answer.
     let mut log_end = None;
     // The group is configured for receive mode, or has used it.
-    if is_receive_mode || broker.log.tables().receives(group, topic_name) {
+    if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));

@@ -1,5 +1,6 @@
-//! The journal's changes to the table of archived segments (a topic's old messages, uploaded to object storage or a
-//! folder), and their binary encoding. `broker/store/README.md` has the format.
+//! Changes to the broker's archive table, and their binary encoding in the journal (the metadata records in the commit
+//! log). The archive is object storage or a folder to which old messages are uploaded as segments. The table has the
+//! archive's owner, and for each topic an entry that lists its segments. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 
@@ -16,13 +17,14 @@ pub(crate) struct ArchiveOwner {
     pub(crate) ownership: Ownership,
 }
 
+/// How far this broker set has established that it owns the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ownership {
     /// The id is chosen, but the marker is possibly not written yet.
     Claimed = 0,
     /// The marker is written, so a storage location without it is the wrong one.
     Marked = 1,
-    /// This log comes from a backup. The broker that it was taken from may still use the archive.
+    /// This store was restored from a backup. The broker that was backed up may still be using the archive.
     Restored = 2,
 }
 
@@ -46,7 +48,8 @@ impl ArchiveOwner {
 /// A change of one topic's entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ArchiveEdit {
-    /// Resets the entry. In a snapshot, the whole entry follows.
+    /// Resets the entry. A snapshot (a full copy of the tables in the journal) writes this first, and then the edits
+    /// that rebuild the entry.
     Cleared,
     /// Sets the topic's retention in the archive.
     RetentionHours(i64),
@@ -60,19 +63,21 @@ pub(crate) enum ArchiveEdit {
     Deleted(Vec<u64>),
     /// Messages below the log offset `skipped_to` will not be uploaded. `total` counts all lost messages.
     Lost { skipped_to: i64, total: i64 },
-    /// Locates messages that `Lost` only counts: readers skip these queue offsets.
+    /// The queue offsets of lost messages, which readers skip. `Lost` has only their count.
     Skipped(QueueRange),
     /// The archive has these previously lost messages again.
     Regained(QueueRange),
-    /// Messages below this low watermark can never be brought back.
+    /// The messages below this low watermark were purged: unlike expired messages, they can never be recovered.
     Purged(LowWatermark),
-    /// A restore has dropped the topic's messages in this part of the log from the queues, because the archive has them and later ones.
+    /// After a restore from a backup, the topic's messages in this range of log offsets were dropped from the local
+    /// consume queues, because the archive has them and newer messages too.
     Restored(Range<i64>),
 }
 
 impl ArchiveEdit {
-    /// Converts edits to journal changes, split so that none is larger than a change with `max_queues` offsets.
-    pub(crate) fn changes(
+    /// Converts edits to journal changes, and splits long lists. `max_queues` is the journal's size limit for one
+    /// change, as a number of queue offsets.
+    pub(crate) fn to_journal_changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
         max_queues: usize,
@@ -119,7 +124,8 @@ impl ArchiveEdit {
 
     pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
-            // `Change::encode` has already converted these to older kinds of change, which earlier releases can read.
+            // These edits never get here: `Change::encode` writes them as older kinds of change, so that earlier
+            // releases can read the journal.
             Self::Purged(_) | Self::Skipped(_) | Self::Regained(_) => {
                 unreachable!("it is stored in disguise")
             }

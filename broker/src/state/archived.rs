@@ -1,6 +1,9 @@
-//! The table of what the archive (object storage or a folder) holds of each topic: segments of old messages. A segment
-//! is listed after its object is written, and the object is deleted after the segment has left the list. Messages below
-//! a topic's *low watermark* have expired or were purged.
+//! The table of what the archive (object storage or a folder) holds of each topic: *segments*, which are objects with
+//! old messages. The table is persisted in the journal, the broker's replicated log of metadata changes.
+//!
+//! A segment is listed after its object is written. To delete it, it is first *retired* (taken off the list). Messages
+//! below a topic's *low watermark* have expired or were purged. Expiry can be undone by lowering the watermark; a purge
+//! cannot.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,14 +34,16 @@ pub(crate) struct ArchivedTopic {
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
     /// Messages below this log offset are not uploaded any more.
     pub(crate) skipped_to: i64,
-    /// How many messages were corrupt, dropped from a full disk, or given up.
+    /// How many messages are missing from the archive: they were corrupt, were deleted from a full disk before their
+    /// upload, or were in missing segments that an operator gave up.
     pub(crate) lost: i64,
     /// The offsets of the lost messages, which readers skip.
     pub(crate) losses: Losses,
     /// Segments whose objects are to be deleted, by upload id. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
-    /// The position below which the low watermark cannot be lowered again. `None`: it cannot be lowered at all, since
-    /// the build `f8771ab` does not distinguish purges from expiry.
+    /// The limit of purged messages, below which the low watermark cannot be lowered. `None` if the limit is unknown,
+    /// so that the watermark cannot be lowered at all: release 0.1.3 (build `f8771ab`) does not distinguish purges from
+    /// expiry.
     pub(crate) purged: Option<LowWatermark>,
     /// The range of the log in which a restore has dropped the topic's messages from the queues, because the archive
     /// has them.
@@ -56,7 +61,7 @@ impl ArchivedTopic {
         listed.max(self.skipped_to)
     }
 
-    /// How many lost messages have no known offsets. The build `f8771ab` records no offsets.
+    /// How many lost messages have no known offsets. Release 0.1.3 records only their count.
     pub(crate) fn unlocated_losses(&self) -> i64 {
         (self.lost - self.losses.ranges().map(|range| range.count()).sum::<i64>()).max(0)
     }
@@ -73,7 +78,7 @@ impl ArchivedTopic {
 
     /// The edit that makes the removal of the messages below `watermark` irreversible. With `before_ms`, it extends at
     /// most to the end of the last segment that begins before that time. `None` if there is nothing to record.
-    pub(crate) fn purge(
+    pub(crate) fn purge_edit(
         &self,
         mut watermark: LowWatermark,
         before_ms: Option<i64>,
@@ -142,7 +147,8 @@ impl ArchivedTopic {
         }
     }
 
-    /// The edits that turn any entry into this one.
+    /// The edits that rebuild this entry from scratch. `max_queues`, the number of queues that fit into one journal
+    /// change, also bounds the segments per edit.
     fn edits(self, max_queues: usize) -> impl Iterator<Item = ArchiveEdit> {
         let parts = self.segments.chunks(max_queues.div_ceil(2));
         let added = Vec::from_iter(parts.map(|part| ArchiveEdit::Added(part.to_vec())));
@@ -178,13 +184,17 @@ struct Content {
 }
 
 impl ArchiveTable {
-    /// Calls `look` with the topic's entry, if it has one. `look` must take no lock.
-    pub(crate) fn look<R>(&self, topic: &str, look: impl FnOnce(&ArchivedTopic) -> R) -> Option<R> {
-        self.0.read().topics.get(topic).map(look)
+    /// Calls the closure with the topic's entry, if it has one. The closure must take no lock.
+    pub(crate) fn with_entry<R>(
+        &self,
+        topic: &str,
+        inspect: impl FnOnce(&ArchivedTopic) -> R,
+    ) -> Option<R> {
+        self.0.read().topics.get(topic).map(inspect)
     }
 
     pub(crate) fn segments(&self, topic: &str) -> Arc<Vec<Segment>> {
-        self.look(topic, |entry| entry.segments.clone())
+        self.with_entry(topic, |entry| entry.segments.clone())
             .unwrap_or_default()
     }
 
@@ -197,7 +207,7 @@ impl ArchiveTable {
         self.0.read().topics.is_empty()
     }
 
-    /// Whether this broker set has never archived a topic.
+    /// Whether no topic has ever been archived.
     pub(crate) fn is_unused(&self) -> bool {
         self.is_empty() && self.owner().is_none()
     }
@@ -248,8 +258,8 @@ impl ArchiveTable {
     pub(crate) fn snapshot_items(&self, max_queues: usize) -> impl Iterator<Item = Vec<Change>> {
         let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
         let topics = self.topics().into_iter().map(move |topic| {
-            let entry = self.look(&topic, Clone::clone).unwrap_or_default();
-            ArchiveEdit::changes(&topic, entry.edits(max_queues), max_queues).collect()
+            let entry = self.with_entry(&topic, Clone::clone).unwrap_or_default();
+            ArchiveEdit::to_journal_changes(&topic, entry.edits(max_queues), max_queues).collect()
         });
         owner.flatten().chain(topics)
     }
@@ -261,12 +271,12 @@ impl ArchiveTable {
 
 /// The retention that the topic's `reserve.time` requests, or `deadLetterReserveTime` for a dead-letter topic.
 pub(crate) fn requested_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
-    let of_dead_letters = || {
+    let dead_letter_retention = || {
         let hours = config.archive.dead_letter_hours;
         (hours > 0 && topic.topic_name.starts_with(name::DLQ_PREFIX))
             .then(|| hours.max(config.store.file_reserved_time))
     };
-    topic_retention_hours(topic).or_else(of_dead_letters)
+    topic_retention_hours(topic).or_else(dead_letter_retention)
 }
 
 /// The requested retention, if it exceeds `fileReservedTime`, so that only the archive can provide it.

@@ -1,5 +1,9 @@
-//! A broker set's copy of the catalog, the cluster-wide settings that the name servers keep. A master replicates the
-//! copy to its slaves through the commit log. It omits the ACL users, because passwords must stay out of that log.
+//! The local copy of the *catalog*, the cluster-wide settings that the name servers keep. Each broker *set* (a master
+//! and its slaves) has one, which the master replicates through the commit log. It omits the ACL users, because
+//! passwords must stay out of that log.
+//!
+//! Catalog entries describe, among other things, the sets, the topics and *broker keys* (broker configuration
+//! settings). A topic is *paused*, and refuses sends, during a step of resizing its queues.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,10 +22,10 @@ use super::change::{Change, Decoder, Encoder};
 pub(crate) enum CatalogCopyEdit {
     Store(Entry),
     Remove(String),
-    /// The copy has all entries of this version.
+    /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
-    /// The set no longer belongs to a catalog. Only the broker configuration keys are kept: they stay in effect like
-    /// the other settings, but no other table stores them.
+    /// Empties the copy, because the set has left the catalog. Its settings stay in effect. Broker keys are therefore
+    /// kept: unlike topics and groups, they are stored nowhere else.
     Clear,
 }
 
@@ -56,22 +60,22 @@ impl CatalogCopyEdit {
 
 #[derive(Debug, Default)]
 pub(crate) struct CatalogCopy {
-    stored: RwLock<Stored>,
+    content: RwLock<CopyContent>,
     may_refuse_sends: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Stored {
+struct CopyContent {
     version: Option<Version>,
     entries: BTreeMap<String, Entry>,
-    /// `sets` and `paused_topics` cache decoded entries, because the send path reads them.
+    /// This and the next two fields cache decoded entries, so that readers such as the send path need not decode them.
     sets: BTreeMap<String, SetEntry>,
-    /// Since when this broker has known of each pause.
+    /// The paused topics, each with the time when this broker learned of the pause.
     paused_topics: BTreeMap<String, Instant>,
     broker_keys: BTreeMap<String, BrokerKeyEntry>,
 }
 
-impl Stored {
+impl CopyContent {
     fn insert(&mut self, entry: Entry) {
         self.update_caches(&entry.key, Some(&entry.value));
         self.entries.insert(entry.key.clone(), entry);
@@ -112,16 +116,16 @@ impl Stored {
 impl CatalogCopy {
     /// The catalog version of the copy. `None` if this set has joined no catalog.
     pub(crate) fn version(&self) -> Option<Version> {
-        self.stored.read().version.clone()
+        self.content.read().version.clone()
     }
 
     pub(crate) fn entry(&self, key: &str) -> Option<Entry> {
-        self.stored.read().entries.get(key).cloned()
+        self.content.read().entries.get(key).cloned()
     }
 
-    /// Whether a key has exactly this entry, or none.
+    /// Whether the entry stored under `key` equals `entry`. `None` matches a missing key.
     pub(crate) fn entry_equals(&self, key: &str, entry: Option<&Entry>) -> bool {
-        self.stored.read().entries.get(key) == entry
+        self.content.read().entries.get(key) == entry
     }
 
     pub(crate) fn contains(&self, kind: Kind, name: &str) -> bool {
@@ -133,53 +137,53 @@ impl CatalogCopy {
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.stored.read().entries.keys().cloned().collect()
+        self.content.read().entries.keys().cloned().collect()
     }
 
-    /// Iterates over the entries, reading each when the iterator reaches it.
+    /// Iterates over the entries without holding the lock in between, so the result is not an atomic snapshot.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> {
         self.keys().into_iter().filter_map(|key| self.entry(&key))
     }
 
     pub(crate) fn broker_set(&self, name: &str) -> Option<SetEntry> {
-        self.stored.read().sets.get(name).cloned()
+        self.content.read().sets.get(name).cloned()
     }
 
     pub(crate) fn broker_sets(&self) -> BTreeMap<String, SetEntry> {
-        self.stored.read().sets.clone()
+        self.content.read().sets.clone()
     }
 
     pub(crate) fn broker_keys(&self) -> BTreeMap<String, BrokerKeyEntry> {
-        self.stored.read().broker_keys.clone()
+        self.content.read().broker_keys.clone()
     }
 
-    /// Whether some set is not active, or some topic is paused. Takes no lock.
+    /// A lock-free pre-check for the send path: false unless some set is draining or retired, or some topic is paused.
     pub(crate) fn may_refuse_sends(&self) -> bool {
         self.may_refuse_sends.load(Ordering::Acquire)
     }
 
     /// Whether a resize has paused the sends to a topic.
     pub(crate) fn is_paused(&self, topic: &str) -> bool {
-        self.stored.read().paused_topics.contains_key(topic)
+        self.content.read().paused_topics.contains_key(topic)
     }
 
     pub(crate) fn paused_topics(&self) -> BTreeMap<String, Instant> {
-        self.stored.read().paused_topics.clone()
+        self.content.read().paused_topics.clone()
     }
 
     pub(super) fn apply(&self, edit: CatalogCopyEdit) {
-        let stored = &mut *self.stored.write();
+        let content = &mut *self.content.write();
         match edit {
-            CatalogCopyEdit::Store(entry) => stored.insert(entry),
+            CatalogCopyEdit::Store(entry) => content.insert(entry),
             CatalogCopyEdit::Remove(key) => {
-                stored.update_caches(&key, None);
-                stored.entries.remove(&key);
+                content.update_caches(&key, None);
+                content.entries.remove(&key);
             }
-            CatalogCopyEdit::Complete(version) => stored.version = Some(version),
+            CatalogCopyEdit::Complete(version) => content.version = Some(version),
             CatalogCopyEdit::Clear => {
                 // Empty the copy, and put the broker configuration keys back without a catalog revision (`ABSENT`).
-                for (name, entry) in std::mem::take(stored).broker_keys {
-                    stored.insert(Entry::new(
+                for (name, entry) in std::mem::take(content).broker_keys {
+                    content.insert(Entry::new(
                         Kind::BrokerKey.key(&name),
                         ABSENT,
                         entry.encode(),
@@ -187,19 +191,19 @@ impl CatalogCopy {
                 }
             }
         }
-        self.update_may_refuse_sends(stored);
+        self.update_may_refuse_sends(content);
     }
 
-    fn update_may_refuse_sends(&self, stored: &Stored) {
-        let refuses = !stored.paused_topics.is_empty()
-            || stored
+    fn update_may_refuse_sends(&self, content: &CopyContent) {
+        let refuses = !content.paused_topics.is_empty()
+            || content
                 .sets
                 .values()
                 .any(|set| set.state != SetState::Active);
         self.may_refuse_sends.store(refuses, Ordering::Release);
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
+    /// The changes that rebuild this copy, for a snapshot of the broker's metadata.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = std::iter::once_with(|| self.version())
             .flatten()
@@ -211,7 +215,7 @@ impl CatalogCopy {
     }
 
     pub(super) fn swap(&self, other: &Self) {
-        self.stored.swap(&other.stored);
-        self.update_may_refuse_sends(&self.stored.read());
+        self.content.swap(&other.content);
+        self.update_may_refuse_sends(&self.content.read());
     }
 }

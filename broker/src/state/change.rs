@@ -1,5 +1,6 @@
-//! The changes of the broker's metadata tables, and their binary encoding. The journal stores them as records of the
-//! commit log. `broker/store/README.md` has the format.
+//! The changes of the broker's metadata tables, and their binary encoding. Changes are stored in the *journal*:
+//! metadata records that lie between the messages in the commit log. A *snapshot* is a series of changes that rebuilds
+//! all tables. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::low_watermarks::LowWatermark;
 /// One change of one table. Changes are idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
-    /// A topic is created or changed. The version is that of the table after the change, here and below.
+    /// A topic is created or changed. In all variants, the `DataVersion` is the table's version after the change.
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, with the offsets of all groups and the messages before this record.
     TopicDeleted(DataVersion, String),
@@ -39,8 +40,9 @@ pub(crate) enum Change {
         topic: String,
         edit: ArchiveEdit,
     },
+    /// Records which archive (long-term message storage) this broker uses, and whether it owns it.
     ArchiveOwner(ArchiveOwner),
-    /// The table of topics counts as changed, so that name servers read it again.
+    /// Raises only the version of the topic table, so that name servers read the table again.
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
     GroupDeleted(DataVersion, String),
@@ -83,10 +85,11 @@ pub(crate) enum Change {
     },
     /// The transactions whose first half messages have these queue offsets have ended.
     TransactionsEnded(Range<i64>),
-    /// Marker: copies of delayed or transactional messages may follow whose delivery is in no journal record yet. A new
-    /// master scans for them.
+    /// A delayed or transactional message is delivered by appending a copy of it to the log, and the journal records
+    /// that delivery later. This marker says that such unrecorded copies may follow, so a new master must scan for
+    /// them.
     CopiesFollow,
-    /// Marker: the journal records so far cover the delivery of all earlier copies.
+    /// Cancels `CopiesFollow`: the journal now records the delivery of all earlier copies.
     CopiesRecorded,
     /// In a snapshot: the messages of a topic below this log offset are deleted.
     MessagesDeleted {
@@ -98,12 +101,13 @@ pub(crate) enum Change {
         topic: String,
         ends: Vec<(i32, i64)>,
     },
-    /// In each of these blocks of 128 timers, the timers whose bits are set are done.
+    /// Marks timer messages as done. They are grouped by queue offset into blocks of 128, and `bits` has one bit for
+    /// each timer of a block. It applies to every block in `blocks`.
     TimersDone {
         blocks: Range<i64>,
         bits: u128,
     },
-    /// The bytes of a filter's module from byte offset `at` on.
+    /// A part of a message filter's WebAssembly module, starting at byte offset `at`.
     ModulePart {
         at: usize,
         bytes: Bytes,
@@ -134,10 +138,10 @@ pub(crate) enum Change {
         group: Arc<str>,
         topic: String,
     },
-    /// The copy of the cluster's catalog changes.
+    /// Changes this broker's copy of the catalog, the cluster-wide metadata that the name servers keep.
     Catalog(CatalogCopyEdit),
-    /// A change of a later release, which a reader may ignore and omit from its snapshots. This release writes none,
-    /// because 0.1.4 would abandon the journal.
+    /// A change written by a later release, which a reader may ignore and omit from its snapshots. This release writes
+    /// none, because release 0.1.4 would stop using a journal that contains one.
     Optional {
         kind: i64,
         content: Bytes,
@@ -145,7 +149,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// The timer with this queue offset no longer waits.
+    /// The change that marks the timer message at this queue offset as done.
     pub(crate) fn timer_done(offset: i64) -> Self {
         let block = offset / TIMERS_PER_BLOCK;
         Self::TimersDone {
@@ -192,7 +196,7 @@ impl Change {
                 topic,
                 queues,
             } => out.offsets(group, topic, queues),
-            Self::OffsetsDeleted { group, topic } => out.kind(7).text(group).optional(topic),
+            Self::OffsetsDeleted { group, topic } => out.kind(7).text(group).optional_text(topic),
             Self::Lock {
                 group,
                 queue,
@@ -204,7 +208,7 @@ impl Change {
                     .text(&queue.topic)
                     .text(&queue.broker_name);
                 out.number(queue.queue_id.into())
-                    .optional(holder)
+                    .optional_text(holder)
                     .number(*at_ms)
             }
             Self::Filter {
@@ -252,7 +256,7 @@ impl Change {
         };
     }
 
-    /// Takes the first change out of `bytes`. `None`: they do not begin with one.
+    /// Decodes one change and advances `bytes` past it. Returns `None` if the input is not a valid change.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let stored = Self::decode_stored(bytes)?;
         Some(from_compat_form(&stored).unwrap_or(stored))
@@ -260,47 +264,53 @@ impl Change {
 
     fn decode_stored(bytes: &mut &[u8]) -> Option<Self> {
         let kind = bytes.try_get_u8().ok()?;
-        let mut read = Decoder(bytes);
+        let mut decoder = Decoder(bytes);
         Some(match kind {
-            1 => Self::Topic(read.version()?, FullTopic::from_json(read.bytes()?).ok()?),
-            2 => Self::TopicDeleted(read.version()?, read.text()?),
-            3 => Self::TopicsVersion(read.version()?),
-            4 => Self::Group(read.version()?, FullGroup::from_json(read.bytes()?).ok()?),
-            5 => Self::GroupDeleted(read.version()?, read.text()?),
+            1 => Self::Topic(
+                decoder.version()?,
+                FullTopic::from_json(decoder.bytes()?).ok()?,
+            ),
+            2 => Self::TopicDeleted(decoder.version()?, decoder.text()?),
+            3 => Self::TopicsVersion(decoder.version()?),
+            4 => Self::Group(
+                decoder.version()?,
+                FullGroup::from_json(decoder.bytes()?).ok()?,
+            ),
+            5 => Self::GroupDeleted(decoder.version()?, decoder.text()?),
             6 => Self::Offsets {
-                group: read.text()?.into(),
-                topic: read.text()?,
-                queues: read.list(|read| read.number_i32().zip(read.number()))?,
+                group: decoder.text()?.into(),
+                topic: decoder.text()?,
+                queues: decoder.list(|read| read.number_i32().zip(read.number()))?,
             },
             7 => Self::OffsetsDeleted {
-                group: read.text()?,
-                topic: read.optional()?,
+                group: decoder.text()?,
+                topic: decoder.optional_text()?,
             },
             8 => Self::Lock {
-                group: read.text()?,
-                queue: MessageQueue::new(read.text()?, read.text()?, read.number_i32()?),
-                holder: read.optional()?,
-                at_ms: read.number()?,
+                group: decoder.text()?,
+                queue: MessageQueue::new(decoder.text()?, decoder.text()?, decoder.number_i32()?),
+                holder: decoder.optional_text()?,
+                at_ms: decoder.number()?,
             },
             9 => Self::Filter {
-                group: read.text()?,
-                subscription: SubscriptionData::from_json(read.bytes()?).ok()?.into(),
+                group: decoder.text()?,
+                subscription: SubscriptionData::from_json(decoder.bytes()?).ok()?.into(),
             },
             10 => Self::Delivered {
-                level: read.number_i32()?,
-                next: read.number()?,
+                level: decoder.number_i32()?,
+                next: decoder.number()?,
             },
-            11 => Self::TransactionsEnded(read.number()?..read.number()?),
+            11 => Self::TransactionsEnded(decoder.number()?..decoder.number()?),
             12 => Self::CopiesFollow,
             13 => Self::CopiesRecorded,
             14 => Self::MessagesDeleted {
-                topic: read.text()?,
-                below: read.number()?,
+                topic: decoder.text()?,
+                below: decoder.number()?,
             },
             15 => {
-                let blocks = read.number()?..read.number()?;
-                let bits =
-                    u128::from(read.number()? as u64) | u128::from(read.number()? as u64) << 64;
+                let blocks = decoder.number()?..decoder.number()?;
+                let bits = u128::from(decoder.number()? as u64)
+                    | u128::from(decoder.number()? as u64) << 64;
                 let is_valid = 0 <= blocks.start
                     && blocks.start < blocks.end
                     && blocks.end < i64::MAX / TIMERS_PER_BLOCK;
@@ -309,50 +319,50 @@ impl Change {
                 is_valid.then_some(Self::TimersDone { blocks, bits })?
             }
             16 => Self::ModulePart {
-                at: read.number()?.try_into().ok()?,
-                bytes: Bytes::copy_from_slice(read.bytes()?),
+                at: decoder.number()?.try_into().ok()?,
+                bytes: Bytes::copy_from_slice(decoder.bytes()?),
             },
-            17 => Self::FilterDeployed(FilterVersion::from_json(read.bytes()?).ok()?),
-            18 => Self::FilterDeleted(read.text()?, read.number_i32()?),
-            19 => Self::FilterAttached(FilterAttachment::from_json(read.bytes()?).ok()?.into()),
+            17 => Self::FilterDeployed(FilterVersion::from_json(decoder.bytes()?).ok()?),
+            18 => Self::FilterDeleted(decoder.text()?, decoder.number_i32()?),
+            19 => Self::FilterAttached(FilterAttachment::from_json(decoder.bytes()?).ok()?.into()),
             20 => Self::FilterDetached {
-                group: read.text()?,
-                topic: read.text()?,
+                group: decoder.text()?,
+                topic: decoder.text()?,
             },
             21 => Self::Received {
-                group: read.text()?.into(),
-                topic: read.text()?.into(),
-                steps: read.list(|read| read.number_i32().zip(read.step()))?,
+                group: decoder.text()?.into(),
+                topic: decoder.text()?.into(),
+                steps: decoder.list(|read| read.number_i32().zip(read.step()))?,
             },
             22 => Self::Mode {
-                group: read.text()?.into(),
-                topic: read.text()?.into(),
+                group: decoder.text()?.into(),
+                topic: decoder.text()?.into(),
                 // 0 stands for `None`, and n + 1 for `Some(n)`.
-                share: read
+                share: decoder
                     .number()?
                     .checked_sub(1)
                     .and_then(|share| share.try_into().ok())
                     .filter(|share| *share >= 0),
             },
-            23 => Self::LowWatermarkRaised(read.text()?, read.watermark()?),
-            26 => Self::LowWatermarkLowered(read.text()?, read.watermark()?),
+            23 => Self::LowWatermarkRaised(decoder.text()?, decoder.watermark()?),
+            26 => Self::LowWatermarkLowered(decoder.text()?, decoder.watermark()?),
             30 => Self::AccountQuota {
-                account: read.text()?,
-                attributes: read.list(|read| read.text().zip(read.text()))?,
+                account: decoder.text()?,
+                attributes: decoder.list(|read| read.text().zip(read.text()))?,
             },
             24 => Self::Archive {
-                topic: read.text()?,
-                edit: ArchiveEdit::decode(&mut read)?,
+                topic: decoder.text()?,
+                edit: ArchiveEdit::decode(&mut decoder)?,
             },
-            25 => Self::ArchiveOwner(ArchiveOwner::decode(&mut read)?),
-            40 => Self::Catalog(CatalogCopyEdit::decode(&mut read)?),
+            25 => Self::ArchiveOwner(ArchiveOwner::decode(&mut decoder)?),
+            40 => Self::Catalog(CatalogCopyEdit::decode(&mut decoder)?),
             41 => Self::ModeRemoved {
-                group: read.text()?.into(),
-                topic: read.text()?,
+                group: decoder.text()?.into(),
+                topic: decoder.text()?,
             },
             42 => Self::Optional {
-                kind: read.number()?,
-                content: Bytes::copy_from_slice(read.bytes()?),
+                kind: decoder.number()?,
+                content: Bytes::copy_from_slice(decoder.bytes()?),
             },
             _ => return None,
         })
@@ -397,7 +407,7 @@ impl Encoder<'_> {
         items.fold(self.number(count), item)
     }
 
-    fn optional(&mut self, text: &Option<String>) -> &mut Self {
+    fn optional_text(&mut self, text: &Option<String>) -> &mut Self {
         match text {
             Some(text) => self.number(1).text(text),
             None => self.number(0),
@@ -431,7 +441,7 @@ impl Encoder<'_> {
                     .number(*offset)
                     .number(run.len.into())
                     .number(run.attempts.into());
-                self.number(run.key.into())
+                self.number(run.group_hash.into())
                     .number(run.delivered_ms)
                     .number(run.due_ms.wrapping_sub(run.delivered_ms))
             }
@@ -494,7 +504,7 @@ impl<'b> Decoder<'_, 'b> {
     }
 
     /// Reads an optional string. The outer `None` means invalid input.
-    fn optional(&mut self) -> Option<Option<String>> {
+    fn optional_text(&mut self) -> Option<Option<String>> {
         match self.number()? {
             0 => Some(None),
             _ => self.text().map(Some),
@@ -513,23 +523,24 @@ impl<'b> Decoder<'_, 'b> {
         let kind = self.0.try_get_u8().ok()?;
         // Bound the queue offset, so that adding a length cannot overflow.
         let start = self.number().filter(|start| (0..1 << 62).contains(start))?;
-        let mut count = || u32::try_from(self.number()?).ok();
+        let mut read_u32 = || u32::try_from(self.number()?).ok();
         Some(match kind {
             0 => Step::Reset(start),
             1 => Step::Advance(start),
             2 => {
-                let len = count()?;
-                let attempts = count()?;
-                let key = count()?;
+                let len = read_u32()?;
+                let attempts = read_u32()?;
+                let group_hash = read_u32()?;
                 let delivered_ms = self.number()?;
                 let due_ms = delivered_ms.wrapping_add(self.number()?);
-                // A run is never empty, and a run with an ordering key has exactly one message.
-                (len == 1 || len > 1 && key == 0).then_some(Step::AddPending(
+                // A run is a range of consecutive unacknowledged messages. It is never empty, and a run with an
+                // ordering key (`key != 0`) has exactly one message.
+                (len == 1 || len > 1 && group_hash == 0).then_some(Step::AddPending(
                     start,
                     PendingRun {
                         len,
                         attempts,
-                        key,
+                        group_hash,
                         holder: 0,
                         delivered_ms,
                         due_ms,
@@ -537,12 +548,12 @@ impl<'b> Decoder<'_, 'b> {
                 ))?
             }
             3 => Step::Delay {
-                offsets: start..start + i64::from(count()?),
-                attempts: count()?,
+                offsets: start..start + i64::from(read_u32()?),
+                attempts: read_u32()?,
                 due_ms: self.number()?,
                 holder: 0,
             },
-            4 => Step::End(start..start + i64::from(count()?)),
+            4 => Step::End(start..start + i64::from(read_u32()?)),
             _ => return None,
         })
     }

@@ -1,6 +1,7 @@
-//! Backward-compatible encoding for six newer kinds of metadata journal changes. Each is stored as a change of an older
-//! kind, under a reserved name that no real group, topic or filter can have. Earlier releases apply those harmlessly,
-//! whereas an unknown kind would make them abandon the journal.
+//! Backward-compatible encoding for six newer kinds of `Change`, the entries of the journal (the broker's replicated
+//! log of metadata changes). Each is disguised as a change of an older kind, under a reserved name that no real group,
+//! topic or filter can have. Earlier releases apply such a change harmlessly, whereas an unknown kind would make them
+//! abandon the journal.
 //!
 //! These encodings are released and must not change. Any further change that readers may ignore should be a
 //! [`Change::Optional`], once no replica can still run 0.1.4.
@@ -13,8 +14,8 @@ use super::dropped_topics::DroppedTopic;
 use super::expiry_terms::ExpiryEdit;
 use super::late_starts::LateStart;
 
-/// The reserved group whose offsets encode `QueueEnds`. Releases up to `5dcdc27` delete these offsets again with the
-/// snapshot's last change.
+/// The reserved group whose offsets encode `QueueEnds`. In journal snapshots written by releases up to commit
+/// `5dcdc27`, the last change deletes this group's offsets again.
 pub(crate) const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 /// The reserved group whose `OffsetsDeleted` encodes a `LateStart`.
 const LATE_START_GROUP: &str = "minimq.lateStart";
@@ -24,7 +25,8 @@ const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
 /// Suffix of the topic name in a low watermark change that encodes `ArchiveEdit::Purged`.
 const PURGED_SUFFIX: &str = ".purged";
-/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` or `Regained`.
+/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` (archived messages are marked as lost)
+/// or `Regained` (that mark is removed).
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.
@@ -52,7 +54,7 @@ pub(super) fn to_compat_form(change: &Change) -> Option<Change> {
             }
             ArchiveEdit::Skipped(range) | ArchiveEdit::Regained(range) => {
                 let is_lost = matches!(edit, ArchiveEdit::Skipped(_));
-                let numbers = vec![
+                let fields = vec![
                     is_lost.into(),
                     range.queue_id as u64,
                     range.offsets.start as u64,
@@ -60,7 +62,7 @@ pub(super) fn to_compat_form(change: &Change) -> Option<Change> {
                 ];
                 Change::Archive {
                     topic: format!("{topic}{LOST_SUFFIX}"),
-                    edit: ArchiveEdit::Deleted(numbers),
+                    edit: ArchiveEdit::Deleted(fields),
                 }
             }
             _ => return None,
@@ -95,10 +97,10 @@ pub(super) fn from_compat_form(stored: &Change) -> Option<Change> {
         },
         Change::Archive {
             topic,
-            edit: ArchiveEdit::Deleted(numbers),
+            edit: ArchiveEdit::Deleted(fields),
         } => {
             let topic = topic.strip_suffix(LOST_SUFFIX)?.to_owned();
-            let [is_lost, queue_id, start, end] = numbers[..] else {
+            let [is_lost, queue_id, start, end] = fields[..] else {
                 return None;
             };
             let range = QueueRange {

@@ -1,5 +1,6 @@
-//! The delivery progress of delayed messages: the next queue offset of each delay level. Also wakes the delivery thread
-//! when a new delayed message is stored.
+//! The delivery progress of delayed messages. Each delay level (a fixed delay) has its own queue, with queue id
+//! `level - 1`, and this table holds the next offset to deliver in each. It also wakes the delivery thread when a new
+//! delayed message is stored. A *round* is one pass of that thread over all levels.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,31 +16,31 @@ use crate::base::Mutex;
 #[derive(Debug, Default)]
 pub struct DelayQueue {
     offsets: Mutex<BTreeMap<i32, i64>>,
-    arrival: Signal,
+    arrival_signal: Signal,
     arrivals: AtomicU64,
     /// The value of `arrivals` at the start of the last finished round of delivery.
-    finished: watch::Sender<u64>,
+    processed_arrivals: watch::Sender<u64>,
 }
 
 impl DelayQueue {
     /// Signals that a delayed message was stored.
     pub fn arrived(&self) {
         self.arrivals.fetch_add(1, Ordering::Release);
-        self.arrival.notify();
+        self.arrival_signal.notify();
     }
 
     /// Wakes the delivery thread, and returns when it has gone through all levels.
-    pub(crate) async fn next_round(&self) {
+    pub(crate) async fn wait_for_next_round(&self) {
         self.arrived();
         let target = self.arrivals();
-        let mut finished = self.finished.subscribe();
+        let mut finished = self.processed_arrivals.subscribe();
         // `self` owns the sender, so this cannot fail.
         let _ = finished.wait_for(|seen| *seen >= target).await;
     }
 
-    /// Records that the round that began after `seen` arrivals has gone through all levels.
-    pub(crate) fn round_finished(&self, seen: u64) {
-        self.finished.send_replace(seen);
+    /// Records the end of a round. `arrivals_at_start` is what `arrivals` returned when the round began.
+    pub(crate) fn round_finished(&self, arrivals_at_start: u64) {
+        self.processed_arrivals.send_replace(arrivals_at_start);
     }
 
     /// The table as the body of `GET_ALL_DELAY_OFFSET` and of `delayOffset.json`.
@@ -54,9 +55,9 @@ impl DelayQueue {
         *self.offsets.lock() = table.offset_table;
     }
 
-    /// Reduces offsets beyond the end of their queue to that end. A file may be newer than the log, and such an offset
-    /// would skip the next delayed messages.
-    pub(crate) fn lower_to_ends(&self, end_of_queue: impl Fn(i32) -> i64) {
+    /// Caps each offset at the end of its queue. After a crash, the saved offsets may be ahead of the recovered commit
+    /// log, and delivery would then skip the next delayed messages.
+    pub(crate) fn clamp_to_queue_ends(&self, end_of_queue: impl Fn(i32) -> i64) {
         let mut has_lowered = false;
         for (level, offset) in self.offsets.lock().iter_mut() {
             let end = end_of_queue(level.saturating_sub(1));
@@ -82,13 +83,13 @@ impl DelayQueue {
         *known = next.max(*known);
     }
 
-    /// How many delayed messages have arrived since the start.
+    /// The number of calls of `arrived` since the broker started.
     pub(crate) fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::Acquire)
     }
 
     /// Sleeps until `is_done` returns true, for at most `timeout`. Checks it after each new message.
     pub(crate) fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) {
-        self.arrival.wait(timeout, is_done);
+        self.arrival_signal.wait(timeout, is_done);
     }
 }

@@ -1,6 +1,6 @@
-//! The table of deployed message filters, which filter servers run for the broker. A *module* is the code of one
-//! version of a filter; an *attachment* binds a module or an expression to a consumer group and topic. The table is
-//! changed only by applying records of the metadata journal.
+//! The table of deployed message filters, which filter servers run for the broker. A *module* is the WebAssembly code
+//! of one version of a filter; an *attachment* binds a module or an SQL expression to a consumer group and topic. The
+//! table is changed only by applying records of the journal, the broker's replicated log of metadata changes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,12 +20,12 @@ use super::mismatches::Mismatches;
 /// Maximum number of failures, and of log lines, that are kept for an attachment.
 const MAX_NOTES: usize = 20;
 
-/// An attachment in use.
+/// An attachment with its module and runtime state.
 #[derive(Debug)]
 pub(crate) struct ActiveAttachment {
     pub(crate) attachment: FilterAttachment,
     pub(crate) on_error: OnError,
-    /// Empty for an expression.
+    /// The module's code. Empty if the attachment is an expression, or if the module is missing.
     pub(crate) module: Bytes,
     /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
     pub(crate) stats: Mutex<AttachedFilter>,
@@ -33,28 +33,28 @@ pub(crate) struct ActiveAttachment {
     pub(crate) mismatches: Mutex<Mismatches>,
     /// Messages read for each message that the filter kept, in its last batch. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
-    /// Whether a filter server has said that the module needs no bodies.
+    /// Whether a filter server has reported that the module does not read message bodies.
     pub(crate) ignores_bodies: AtomicBool,
     /// The locks of `load_lock`, by the connection id of a filter server.
     load_locks: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl ActiveAttachment {
-    /// Whether the module is missing, so that the group must wait: it has yet to come from another broker set, or its
-    /// record is corrupt.
+    /// Whether the module is missing, so that the group cannot consume. Either it has not been copied from another
+    /// master yet, or its journal record is corrupt.
     pub(crate) fn lacks_module(&self) -> bool {
         self.module.is_empty() && self.attachment.expression().is_none()
     }
 
     /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.
     pub(crate) fn load_lock(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = self.load_locks.lock();
-        all.retain(|_, lock| lock.strong_count() > 0);
-        let lock = all
+        let mut locks = self.load_locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks
             .get(&connection)
             .and_then(Weak::upgrade)
             .unwrap_or_default();
-        all.insert(connection, Arc::downgrade(&lock));
+        locks.insert(connection, Arc::downgrade(&lock));
         lock
     }
 }
@@ -71,6 +71,7 @@ pub(crate) fn push_filter_note(notes: &mut Vec<FilterNote>, text: &str, now_ms: 
 
 #[derive(Debug, Default)]
 struct Content {
+    /// Each version with its module, by filter name and version number.
     versions: BTreeMap<(String, i32), (FilterVersion, Bytes)>,
     /// By group and topic.
     attached: BTreeMap<String, BTreeMap<String, Arc<ActiveAttachment>>>,
@@ -87,9 +88,9 @@ pub(crate) struct DeployedFilterTable {
 }
 
 impl DeployedFilterTable {
-    fn change(&self, change: impl FnOnce(&mut Content)) {
+    fn change(&self, update: impl FnOnce(&mut Content)) {
         let mut content = self.content.write();
-        change(&mut content);
+        update(&mut content);
         self.has_attachments
             .store(!content.attached.is_empty(), Ordering::SeqCst);
     }
@@ -158,7 +159,7 @@ impl DeployedFilterTable {
         });
     }
 
-    /// Takes the content of a table that nobody else uses.
+    /// Replaces this table's content with that of `other`, which is left empty and must not be in use.
     pub(crate) fn swap(&self, other: &Self) {
         let new = std::mem::take(&mut *other.content.write());
         let mut old = Content::default();
@@ -214,6 +215,7 @@ impl DeployedFilterTable {
             .collect()
     }
 
+    /// The versions and the attachments with their stats, as the body of an admin response.
     pub(crate) fn to_body(&self) -> DeployedFilters {
         let with_stats = |active: Arc<ActiveAttachment>| {
             let mut stats = active.stats.lock().clone();

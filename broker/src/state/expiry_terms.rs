@@ -1,6 +1,11 @@
-//! The replicated table of retention periods and clock corrections (ranges of the log that are younger than their
-//! timestamps say). Masters record both in the metadata journal, so that no message expires early after a failover or a
-//! restore.
+//! The table that decides when each part of the commit log expires. It holds two things:
+//!
+//! - *Retention periods*: the retention time that was configured when each part was written.
+//! - *Clock corrections*: ranges of the log that were written while the clock was behind, and so are younger than their
+//!   timestamps say.
+//!
+//! Masters record both in the journal (the replicated metadata records in the commit log), so that no message expires
+//! early after a failover or a restore.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +14,15 @@ use crate::base::RwLock;
 use super::change::Change;
 use super::corrections::{Correction, Corrections};
 
-/// The `fileReservedTime` under which a part of the log was written.
+/// The retention time (`fileReservedTime`) under which a part of the log was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionPeriod {
     /// The end offset of that part of the log; `OPEN` for the last part.
-    pub(crate) below: i64,
+    pub(crate) end_offset: i64,
     pub(crate) hours: i64,
-    /// An admin request has set this retention, so only another request can lower it.
-    pub(crate) is_requested: bool,
+    /// Whether an admin request set this retention, as opposed to the configuration. If so, only another request can
+    /// lower it.
+    pub(crate) is_set_by_admin: bool,
 }
 
 impl RetentionPeriod {
@@ -27,28 +33,34 @@ impl RetentionPeriod {
 pub(crate) enum ExpiryEdit {
     /// Replaces all retention periods, in log order.
     RetentionPeriods(Vec<RetentionPeriod>),
-    /// Replaces all corrections of the broker with the id `member`.
+    /// Replaces all clock corrections that one broker has made.
     Corrections {
-        member: i64,
+        broker_id: i64,
         corrections: Corrections,
     },
 }
 
 impl ExpiryEdit {
+    /// Encodes the edit as numbers separated by spaces. The first is its kind: 0 for retention periods, 1 for
+    /// corrections.
     pub(super) fn to_text(&self) -> String {
         let mut numbers = Vec::new();
         match self {
             Self::RetentionPeriods(periods) => {
                 numbers.push(0);
                 for period in periods {
-                    numbers.extend([period.below, period.hours, period.is_requested.into()]);
+                    numbers.extend([
+                        period.end_offset,
+                        period.hours,
+                        period.is_set_by_admin.into(),
+                    ]);
                 }
             }
             Self::Corrections {
-                member,
+                broker_id,
                 corrections,
             } => {
-                numbers.extend([1, *member]);
+                numbers.extend([1, *broker_id]);
                 for Correction {
                     offsets,
                     behind_ms,
@@ -65,10 +77,10 @@ impl ExpiryEdit {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let words = text.split(' ');
         let numbers: Vec<i64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
-        let period = |&[below, hours, flag]: &[i64; 3]| RetentionPeriod {
-            below,
+        let period = |&[end_offset, hours, flag]: &[i64; 3]| RetentionPeriod {
+            end_offset,
             hours,
-            is_requested: flag == 1,
+            is_set_by_admin: flag == 1,
         };
         let correction = |&[start, end, behind_ms, latest_ms]: &[i64; 4]| Correction {
             offsets: start..end,
@@ -80,7 +92,7 @@ impl ExpiryEdit {
                 rest.as_chunks().0.iter().map(period).collect(),
             )),
             [1, member, rest @ ..] => Some(Self::Corrections {
-                member: *member,
+                broker_id: *member,
                 corrections: Corrections(rest.as_chunks().0.iter().map(correction).collect()),
             }),
             _ => None,
@@ -113,9 +125,9 @@ impl ExpiryTable {
         match edit {
             ExpiryEdit::RetentionPeriods(periods) => content.retention_periods = periods,
             ExpiryEdit::Corrections {
-                member,
+                broker_id,
                 corrections,
-            } => _ = content.corrections.insert(member, corrections),
+            } => _ = content.corrections.insert(broker_id, corrections),
         }
     }
 
@@ -124,8 +136,8 @@ impl ExpiryTable {
         let periods = Some(self.retention_periods()).filter(|periods| !periods.is_empty());
         self.corrections()
             .into_iter()
-            .map(|(member, corrections)| ExpiryEdit::Corrections {
-                member,
+            .map(|(broker_id, corrections)| ExpiryEdit::Corrections {
+                broker_id,
                 corrections,
             })
             .chain(periods.map(ExpiryEdit::RetentionPeriods))

@@ -1,5 +1,6 @@
-//! A compressed bitmap of the timers (messages scheduled for a given time) that are done: delivered, recalled or moved.
-//! A timer is identified by its offset in the timer queue, and offsets are grouped in blocks of 128.
+//! A compressed bitmap of the timers (messages scheduled for a given time) that are done: delivered, recalled, or
+//! replaced by a copy at the end of the commit log. All other timers are "waiting". A timer is identified by its offset
+//! in the timer queue, and offsets are grouped in blocks of 128.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,44 +47,44 @@ impl Blocks {
 }
 
 impl FinishedTimers {
-    /// Adds the timers with these bits in each of the blocks.
+    /// Marks as done, in each of the `blocks`, the timers whose bit is set in `bits`.
     pub(crate) fn insert(&self, blocks: Range<i64>, bits: u128) {
-        let all = &mut *self.0.lock();
+        let done = &mut *self.0.lock();
         if bits == u128::MAX {
-            all.partial
+            done.partial
                 .extract_if(blocks.clone(), |_, _| true)
                 .for_each(drop);
-            return all.full.insert(blocks);
+            return done.full.insert(blocks);
         }
         for block in blocks {
-            match all.bits(block) | bits {
+            match done.bits(block) | bits {
                 u128::MAX => {
-                    all.partial.remove(&block);
-                    all.full.insert(block..block + 1);
+                    done.partial.remove(&block);
+                    done.full.insert(block..block + 1);
                 }
-                bits => _ = all.partial.insert(block, bits),
+                bits => _ = done.partial.insert(block, bits),
             }
         }
     }
 
-    /// The bits of the timers among `offsets` that wait in a block.
-    pub(crate) fn waiting(&self, block: i64, offsets: &Range<i64>) -> u128 {
+    /// The bitmap of the timers in `block` that lie in `offsets` and are not done.
+    pub(crate) fn waiting_bits(&self, block: i64, offsets: &Range<i64>) -> u128 {
         block_mask(block, offsets) & !self.0.lock().bits(block)
     }
 
     pub(crate) fn contains(&self, offset: i64) -> bool {
-        self.waiting(offset / TIMERS_PER_BLOCK, &(offset..offset + 1)) == 0
+        self.waiting_bits(offset / TIMERS_PER_BLOCK, &(offset..offset + 1)) == 0
     }
 
     /// The first offset from `from` on that is not done.
     pub(crate) fn first_waiting(&self, mut from: i64) -> i64 {
-        let all = self.0.lock();
+        let done = self.0.lock();
         loop {
             let block = from / TIMERS_PER_BLOCK;
-            from = match block_mask(block, &(from..i64::MAX)) & !all.bits(block) {
+            from = match block_mask(block, &(from..i64::MAX)) & !done.bits(block) {
                 // No timer waits in the rest of this block: skip it, or the whole run of full blocks that it belongs
                 // to.
-                0 => all.full.end_of(block).unwrap_or(block + 1) * TIMERS_PER_BLOCK,
+                0 => done.full.end_of(block).unwrap_or(block + 1) * TIMERS_PER_BLOCK,
                 waiting => return block * TIMERS_PER_BLOCK + i64::from(waiting.trailing_zeros()),
             };
         }
@@ -91,14 +92,14 @@ impl FinishedTimers {
 
     /// How many of these offsets are not done.
     pub(crate) fn count_waiting(&self, offsets: &Range<i64>) -> i64 {
-        let all = self.0.lock();
-        let full = all.full.ranges().into_iter();
+        let done = self.0.lock();
+        let full = done.full.ranges().into_iter();
         let full = full.map(|blocks| {
             (offsets.end.min(blocks.end * TIMERS_PER_BLOCK)
                 - offsets.start.max(blocks.start * TIMERS_PER_BLOCK))
             .max(0)
         });
-        let partial = all
+        let partial = done
             .partial
             .iter()
             .map(|(block, bits)| i64::from((bits & block_mask(*block, offsets)).count_ones()));
@@ -107,12 +108,12 @@ impl FinishedTimers {
 
     /// The offset after the last one that is done.
     pub(crate) fn end(&self) -> i64 {
-        let all = self.0.lock();
-        let partial = all.partial.last_key_value();
+        let done = self.0.lock();
+        let partial = done.partial.last_key_value();
         let partial = partial.map_or(0, |(block, bits)| {
             (block + 1) * TIMERS_PER_BLOCK - i64::from(bits.leading_zeros())
         });
-        partial.max(all.full.end() * TIMERS_PER_BLOCK)
+        partial.max(done.full.end() * TIMERS_PER_BLOCK)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -121,13 +122,13 @@ impl FinishedTimers {
 
     /// The changes that rebuild this table, for the metadata journal.
     pub(crate) fn changes(&self) -> Vec<Change> {
-        let all = self.0.lock();
-        let full = all
+        let done = self.0.lock();
+        let full = done
             .full
             .ranges()
             .into_iter()
             .map(|blocks| (blocks, u128::MAX));
-        let partial = all
+        let partial = done
             .partial
             .iter()
             .map(|(block, bits)| (*block..block + 1, *bits));

@@ -1,6 +1,8 @@
-//! The table of messages in flight: those that consumer groups have received (POP consumption) and not yet
-//! acknowledged. It also holds each group's consume mode, pull or POP, for RocketMQ consumers. The table is changed
-//! only by applying records of the metadata journal.
+//! The broker's table of in-flight (pending) messages: those that consumer groups have received by POP consumption and
+//! not yet acknowledged. It also holds each group's consume mode, pull or POP, for RocketMQ consumers.
+//!
+//! The table changes only by applying records of the journal, the broker's log of metadata changes. A record (`Change`)
+//! carries `Step`s, each an idempotent update of one queue's in-flight state, paired with the queue id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,14 +19,14 @@ use super::offsets::OffsetTable;
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTopic {
     pub(crate) queues: BTreeMap<i32, InFlightQueue>,
-    /// A random number that is replaced on every change.
+    /// A random number that is replaced on every change, so that readers can detect changes.
     pub(crate) version: u64,
 }
 
 type ByGroupAndTopic<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
 
 #[derive(Debug, Default)]
-struct Content {
+struct TableContent {
     entries: ByGroupAndTopic<InFlightTopic>,
     pending: PendingCounts,
     /// `None` for pull mode. For POP mode, the number of other members with which each consumer shares its queues.
@@ -39,15 +41,15 @@ struct PendingCounts {
 }
 
 impl PendingCounts {
-    fn add(&mut self, group: &str, added: i64) {
-        self.all += added;
+    fn add(&mut self, group: &str, delta: i64) {
+        self.all += delta;
         match self.by_group.get_mut(group) {
-            Some(count) => *count += added,
-            None => _ = self.by_group.insert(group.into(), added),
+            Some(count) => *count += delta,
+            None => _ = self.by_group.insert(group.into(), delta),
         }
     }
 
-    fn forget(&mut self, group: &str, entry: &InFlightTopic) {
+    fn subtract_topic(&mut self, group: &str, entry: &InFlightTopic) {
         self.add(
             group,
             -entry
@@ -64,7 +66,7 @@ impl PendingCounts {
 
 /// The in-flight messages and consume modes of all groups.
 #[derive(Debug, Default)]
-pub(crate) struct InFlightTable(RwLock<Content, { rank::TABLE }>);
+pub(crate) struct InFlightTable(RwLock<TableContent, { rank::TABLE }>);
 
 impl InFlightTable {
     /// Applies steps to their queues, and sets the group's consumer offsets to the lowest unacknowledged offsets.
@@ -81,36 +83,36 @@ impl InFlightTable {
             .or_default()
             .entry(topic.clone())
             .or_default();
-        let mut lowest: Vec<(i32, i64)> = Vec::new();
-        let mut added = 0;
+        let mut consumer_offsets: Vec<(i32, i64)> = Vec::new();
+        let mut pending_delta = 0;
         for (queue_id, step) in steps {
             let queue = entry.queues.entry(queue_id).or_default();
             let before = queue.pending();
             queue.apply(step);
-            added += queue.pending() - before;
+            pending_delta += queue.pending() - before;
             // Of consecutive steps for one queue, keep only the last resulting offset.
-            lowest.pop_if(|(last, _)| *last == queue_id);
-            lowest.push((queue_id, queue.lowest()));
+            consumer_offsets.pop_if(|(last, _)| *last == queue_id);
+            consumer_offsets.push((queue_id, queue.consumer_offset()));
         }
         entry.version = fastrand::u64(1..);
-        content.pending.add(&group, added);
-        // Set the offsets while still holding the lock: a reader treats a queue as outdated if it disagrees with the
-        // consumer offset.
-        offsets.set(&group, &topic, &lowest);
+        content.pending.add(&group, pending_delta);
+        // Set the consumer offsets while still holding the lock. Otherwise a reader could see a queue whose lowest
+        // offset differs from the consumer offset, and would conclude that the queue's in-flight state is outdated.
+        offsets.set_persisted(&group, &topic, &consumer_offsets);
     }
 
-    /// Forgets what a group, or all groups, have in flight in a topic, or in all topics.
+    /// Removes the in-flight state of `group` in `topic`. `None` stands for all groups or all topics.
     pub(crate) fn forget(&self, group: Option<&str>, topic: Option<&str>) {
-        let Content {
+        let TableContent {
             entries, pending, ..
         } = &mut *self.0.write();
-        forget(entries, group, topic, |group, entry| {
-            pending.forget(group, &entry)
+        remove_matching(entries, group, topic, |group, entry| {
+            pending.subtract_topic(group, &entry)
         });
     }
 
     pub(crate) fn forget_modes(&self, group: Option<&str>, topic: Option<&str>) {
-        forget(&mut self.0.write().modes, group, topic, |_, _| ());
+        remove_matching(&mut self.0.write().modes, group, topic, |_, _| ());
     }
 
     pub(crate) fn set_mode(&self, group: Arc<str>, topic: Arc<str>, share: Option<i32>) {
@@ -140,19 +142,19 @@ impl InFlightTable {
         self.0.swap(&other.0);
     }
 
-    /// Calls `look` with the group's state in the topic, which may be empty.
-    pub(crate) fn look<R>(
+    /// Calls `read` with the group's state in the topic, which may be empty.
+    pub(crate) fn with_topic<R>(
         &self,
         group: &str,
         topic: &str,
-        look: impl FnOnce(&InFlightTopic) -> R,
+        read: impl FnOnce(&InFlightTopic) -> R,
     ) -> R {
         let content = self.0.read();
         let entry = content
             .entries
             .get(group)
             .and_then(|topics| topics.get(topic));
-        look(entry.unwrap_or(&InFlightTopic::default()))
+        read(entry.unwrap_or(&InFlightTopic::default()))
     }
 
     pub(crate) fn topics_of(&self, group: &str) -> Vec<Arc<str>> {
@@ -166,7 +168,7 @@ impl InFlightTable {
             .collect()
     }
 
-    /// The pending messages of a group in all its topics, and those of all groups.
+    /// Returns the numbers of pending messages as `(of this group, of all groups)`.
     pub(crate) fn pending(&self, group: &str) -> (i64, i64) {
         let pending = &self.0.read().pending;
         (
@@ -179,10 +181,10 @@ impl InFlightTable {
     /// read when the iterator reaches it.
     pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
-        let entries = names(&content.entries)
+        let entries = group_topic_pairs(&content.entries)
             .into_iter()
             .map(move |(group, topic)| {
-                self.look(&group, &topic, |entry| {
+                self.with_topic(&group, &topic, |entry| {
                     let steps = entry
                         .queues
                         .iter()
@@ -190,7 +192,7 @@ impl InFlightTable {
                     step_changes((&group, &topic), steps, max_steps).collect()
                 })
             });
-        let modes = names(&content.modes)
+        let modes = group_topic_pairs(&content.modes)
             .into_iter()
             .filter_map(|(group, topic)| {
                 let share = self.mode(&group, &topic)?;
@@ -204,7 +206,7 @@ impl InFlightTable {
     }
 }
 
-fn names<T>(all: &ByGroupAndTopic<T>) -> Vec<(Arc<str>, Arc<str>)> {
+fn group_topic_pairs<T>(all: &ByGroupAndTopic<T>) -> Vec<(Arc<str>, Arc<str>)> {
     let names = all.iter().flat_map(|(group, topics)| {
         topics
             .keys()
@@ -213,21 +215,24 @@ fn names<T>(all: &ByGroupAndTopic<T>) -> Vec<(Arc<str>, Arc<str>)> {
     names.collect()
 }
 
-/// Calls `removed` with the group and the value of each entry that it removes.
-fn forget<T>(
+/// Removes the entries that match `group` and `topic`, where `None` matches all. Calls `on_removed` with the group and
+/// value of each.
+fn remove_matching<T>(
     all: &mut ByGroupAndTopic<T>,
     group: Option<&str>,
     topic: Option<&str>,
-    mut removed: impl FnMut(&str, T),
+    mut on_removed: impl FnMut(&str, T),
 ) {
     // Returns whether other topics are left.
-    let mut forget_in_group = |group: &str, topics: &mut HashMap<Arc<str>, T>| {
+    let mut remove_in_group = |group: &str, topics: &mut HashMap<Arc<str>, T>| {
         match topic {
             Some(topic) => topics
                 .remove(topic)
                 .into_iter()
-                .for_each(|value| removed(group, value)),
-            None => topics.drain().for_each(|(_, value)| removed(group, value)),
+                .for_each(|value| on_removed(group, value)),
+            None => topics
+                .drain()
+                .for_each(|(_, value)| on_removed(group, value)),
         }
         !topics.is_empty()
     };
@@ -235,12 +240,12 @@ fn forget<T>(
         Some(group) => {
             let has_others = all
                 .get_mut(group)
-                .is_some_and(|topics| forget_in_group(group, topics));
+                .is_some_and(|topics| remove_in_group(group, topics));
             if !has_others {
                 all.remove(group);
             }
         }
-        None => all.retain(|group, topics| forget_in_group(group, topics)),
+        None => all.retain(|group, topics| remove_in_group(group, topics)),
     }
 }
 

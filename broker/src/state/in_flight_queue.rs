@@ -1,6 +1,10 @@
-//! The state of POP consumption for one consumer group in one queue. Messages from the *cursor* on have not been read
-//! yet. Below it, a message is either *pending* (it awaits an acknowledgement or a delivery) or *ended*. In ordered
-//! consumption, only the first pending message of each message group may be delivered.
+//! The state of one consumer group in one queue under POP consumption, where the broker hides each delivered message
+//! for an invisibility time and redelivers it unless it is acknowledged.
+//!
+//! The *cursor* is the first offset that has not been read yet. Below it, a message is either *pending* (it awaits an
+//! acknowledgement or a delivery) or *ended* (it will not be delivered again). Pending messages are stored as *runs* of
+//! consecutive offsets, and every change is a `Step`. In ordered consumption, only the first pending message of each
+//! message group (ordering key) may be delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,8 +15,8 @@ pub(crate) struct PendingRun {
     pub(crate) len: u32,
     /// The number of delivery attempts counted so far.
     pub(crate) attempts: u32,
-    /// For ordered consumption, a hash of the message group; otherwise 0. A run with a key has exactly one message.
-    pub(crate) key: u32,
+    /// For ordered consumption, a hash of the message group; otherwise 0. An ordered run has exactly one message.
+    pub(crate) group_hash: u32,
     /// The consumer for which the broker renews the invisibility time; 0 for none. Not persisted.
     pub(crate) holder: u32,
     /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, also the
@@ -23,8 +27,8 @@ pub(crate) struct PendingRun {
 }
 
 impl PendingRun {
-    /// The step that gives these messages of the run another due time. They keep their attempts and their holder.
-    pub(crate) fn due_at(&self, offsets: Range<i64>, due_ms: i64) -> Step {
+    /// Builds the step that sets a new due time for `offsets`, a part of this run, keeping their attempts and holder.
+    pub(crate) fn reschedule_step(&self, offsets: Range<i64>, due_ms: i64) -> Step {
         Step::Delay {
             offsets,
             due_ms,
@@ -69,15 +73,15 @@ pub(crate) enum ReceiptStatus {
 #[derive(Debug, Default)]
 pub(crate) struct InFlightQueue {
     cursor: i64,
-    /// By first offset.
+    /// The pending runs, keyed by their first offset.
     runs: BTreeMap<i64, PendingRun>,
     /// Due time and first offset of each run that no earlier message of its message group holds back.
     due: BTreeSet<(i64, i64)>,
-    /// Key and offset of each run that has a key.
+    /// (Message group hash, offset) of each ordered run.
     by_message_group: BTreeSet<(u32, i64)>,
-    pending: i64,
-    /// Pending messages without an attempt.
-    untried: i64,
+    pending_count: i64,
+    /// The number of pending messages whose `attempts` is 0.
+    untried_count: i64,
 }
 
 #[cfg(test)]
@@ -91,8 +95,8 @@ impl InFlightQueue {
         self.cursor
     }
 
-    /// The first offset that is not ended. This is the group's consumer offset.
-    pub(crate) fn lowest(&self) -> i64 {
+    /// The first offset that is not ended.
+    pub(crate) fn consumer_offset(&self) -> i64 {
         self.runs
             .first_key_value()
             .map_or(self.cursor, |(start, _)| *start)
@@ -101,11 +105,11 @@ impl InFlightQueue {
     pub(crate) fn pending(&self) -> i64 {
         #[cfg(test)]
         QUEUES_COUNTED.set(QUEUES_COUNTED.get() + 1);
-        self.pending
+        self.pending_count
     }
 
     pub(crate) fn untried(&self) -> i64 {
-        self.untried
+        self.untried_count
     }
 
     pub(crate) fn runs(&self) -> impl Iterator<Item = (i64, PendingRun)> {
@@ -132,7 +136,7 @@ impl InFlightQueue {
         due.map(|(_, start)| (*start, self.runs[start]))
     }
 
-    /// When the next run is due that is not due now.
+    /// The next time after `now_ms` at which a run becomes deliverable.
     pub(crate) fn next_due_ms(&self, now_ms: i64) -> Option<i64> {
         let (due_ms, _) = self.due.range((now_ms, i64::MIN)..).next()?;
         // A run becomes deliverable strictly after its due time.
@@ -140,9 +144,9 @@ impl InFlightQueue {
     }
 
     /// Whether a message of this message group is pending.
-    pub(crate) fn has_pending_in_group(&self, key: u32) -> bool {
+    pub(crate) fn has_pending_in_group(&self, group_hash: u32) -> bool {
         self.by_message_group
-            .range((key, i64::MIN)..=(key, i64::MAX))
+            .range((group_hash, i64::MIN)..=(group_hash, i64::MAX))
             .next()
             .is_some()
     }
@@ -162,7 +166,8 @@ impl InFlightQueue {
         match self.pending_at(offset) {
             Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
             Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
-            // Another message may have had this offset before a deletion or a failover, when the clock was ahead.
+            // The handle is newer than this message's last delivery. It may belong to another message that had this
+            // offset before a topic deletion or a failover, and was delivered by a clock that ran ahead.
             Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
             Some(run) => ReceiptStatus::Current(run),
             None if (0..self.cursor).contains(&offset) => ReceiptStatus::Ended,
@@ -243,16 +248,18 @@ impl InFlightQueue {
         removed
     }
 
-    /// Returns `None` unless the run at `start` is the first pending message of its message group. Otherwise returns
-    /// the `due` entry for the group's next message, if any.
-    fn successor_if_first(&self, start: i64, key: u32) -> Option<Option<(i64, i64)>> {
+    /// Locates the run at `start` within its message group:
+    /// - `None`: an earlier pending message holds it back.
+    /// - `Some(None)`: it is first, and no message follows.
+    /// - `Some(Some((due_ms, offset)))`: it is first, and this message follows.
+    fn successor_if_first(&self, start: i64, group_hash: u32) -> Option<Option<(i64, i64)>> {
         // An unordered run is always first, and holds back no other.
-        if key == 0 {
+        if group_hash == 0 {
             return Some(None);
         }
         let others = self
             .by_message_group
-            .range((key, i64::MIN)..=(key, i64::MAX));
+            .range((group_hash, i64::MIN)..=(group_hash, i64::MAX));
         match others
             .map(|(_, offset)| *offset)
             .find(|offset| *offset != start)
@@ -263,32 +270,32 @@ impl InFlightQueue {
     }
 
     fn insert(&mut self, start: i64, run: PendingRun) {
-        debug_assert!(run.len == 1 || run.len > 1 && run.key == 0);
+        debug_assert!(run.len == 1 || run.len > 1 && run.group_hash == 0);
         // Only the first message of a message group is in `due`, so a new first one displaces the previous one.
-        if let Some(next) = self.successor_if_first(start, run.key) {
+        if let Some(next) = self.successor_if_first(start, run.group_hash) {
             self.due.insert((run.due_ms, start));
             next.map(|next| self.due.remove(&next));
         }
         self.runs.insert(start, run);
         self.by_message_group
-            .extend((run.key != 0).then_some((run.key, start)));
+            .extend((run.group_hash != 0).then_some((run.group_hash, start)));
         self.adjust_counts(run, 1);
     }
 
     fn remove(&mut self, start: i64, run: PendingRun) {
         // Removing the first message of a message group makes the next one deliverable.
-        if let Some(next) = self.successor_if_first(start, run.key) {
+        if let Some(next) = self.successor_if_first(start, run.group_hash) {
             self.due.remove(&(run.due_ms, start));
             self.due.extend(next);
         }
         self.runs.remove(&start);
-        self.by_message_group.remove(&(run.key, start));
+        self.by_message_group.remove(&(run.group_hash, start));
         self.adjust_counts(run, -1);
     }
 
     fn adjust_counts(&mut self, run: PendingRun, sign: i64) {
-        self.pending += sign * i64::from(run.len);
-        self.untried += sign * i64::from(run.len) * i64::from(run.attempts == 0);
+        self.pending_count += sign * i64::from(run.len);
+        self.untried_count += sign * i64::from(run.len) * i64::from(run.attempts == 0);
     }
 }
 
@@ -307,7 +314,7 @@ impl Steps {
             // Merge adjacent unordered runs that differ only in their length.
             (Some(Step::AddPending(start, last)), Step::AddPending(at, next))
                 if *start + i64::from(last.len) == *at
-                    && last.key == 0
+                    && last.group_hash == 0
                     && PendingRun {
                         len: last.len,
                         ..*next
@@ -332,11 +339,11 @@ mod tests {
             fn runs_behave_as_single_messages(steps in prop::collection::vec((0..3, 0..40_i64, 1..9_i64, 0..3_u32, 0..9_i64), 0..60)) {
     let mut queue = InFlightQueue::default();
     let mut model = BTreeMap::<i64, PendingRun>::new();
-                for (kind, start, len, key, due_ms) in steps {
-                    let offsets = start..start + if key == 0 { len } else { 1 };
+                for (kind, start, len, group_hash, due_ms) in steps {
+                    let offsets = start..start + if group_hash == 0 { len } else { 1 };
     let attempts = due_ms as u32 % 2;
     let len = (offsets.end - start) as u32;
-                    let run = PendingRun { len: 1, attempts, key, holder: 0, delivered_ms: 1, due_ms };
+                    let run = PendingRun { len: 1, attempts, group_hash, holder: 0, delivered_ms: 1, due_ms };
                     match kind {
                         0 => {
                             model.extend(offsets.map(|offset| (offset, run)));
@@ -353,7 +360,7 @@ mod tests {
                     }
                     let mut again = InFlightQueue::default();
                     queue.steps().for_each(|step| again.apply(step));
-                    let is_first = |offset: i64, run: &PendingRun| run.key == 0 || model.range(..offset).all(|(_, other)| other.key != run.key);
+                    let is_first = |offset: i64, run: &PendingRun| run.group_hash == 0 || model.range(..offset).all(|(_, other)| other.group_hash != run.group_hash);
                     let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
                     let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
                     for queue in [&queue, &again] {
@@ -361,7 +368,7 @@ mod tests {
                         prop_assert_eq!(&found.into_iter().collect::<BTreeSet<_>>(), &due);
                         prop_assert_eq!(queue.pending() as usize, model.len());
                         prop_assert_eq!(queue.untried() as usize, model.values().filter(|run| run.attempts == 0).count());
-                        prop_assert_eq!(queue.lowest(), model.keys().next().copied().unwrap_or(queue.cursor()));
+                        prop_assert_eq!(queue.consumer_offset(), model.keys().next().copied().unwrap_or(queue.cursor()));
                     }
                 }
             }

@@ -1,6 +1,7 @@
-//! The table of late starts: consumer groups that were treated as new, and so started after a topic's first message. If
-//! such a group turns out to have been reading the topic at another broker set (a master and its slaves), it has to go
-//! back to the first message; `consume/positions/new_sets.rs` does that.
+//! The table of late starts. A consumer group that has no offsets at this broker is treated as new, and may start
+//! reading a topic after its first message: a "late start". That is wrong if the group was already reading the topic at
+//! another broker set (a master and its slaves), because it then skips messages. The table remembers each late start,
+//! so that `consume/positions/new_sets.rs` can rewind the group if that turns out to be the case.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,11 @@ use super::nested_map::NestedMap;
 pub(crate) struct LateStart {
     pub(crate) topic: String,
     pub(crate) group: String,
-    /// When the group started. `None` removes the entry: the group has gone back to the first message.
+    /// When the group started. Never `None` in the table: passing `None` to `LateStarts::set` removes the entry, after
+    /// the group has been rewound.
     pub(crate) at_ms: Option<i64>,
-    /// The other broker sets that confirmed that the group had not read the topic there by then.
-    pub(crate) asked_sets: BTreeSet<String>,
+    /// The other broker sets that have confirmed that the group had not read the topic there by `at_ms`.
+    pub(crate) confirming_sets: BTreeSet<String>,
 }
 
 impl LateStart {
@@ -25,7 +27,7 @@ impl LateStart {
             .unwrap_or_default();
         let lines = [&self.topic, &self.group, &at_ms]
             .into_iter()
-            .chain(&self.asked_sets);
+            .chain(&self.confirming_sets);
         Vec::from_iter(lines.map(String::as_str)).join("\n")
     }
 
@@ -35,12 +37,12 @@ impl LateStart {
             topic: lines.next()?,
             group: lines.next()?,
             at_ms: lines.next()?.parse().ok(),
-            asked_sets: lines.collect(),
+            confirming_sets: lines.collect(),
         })
     }
 }
 
-/// By topic, then by group.
+/// The outer key is the topic, and the inner key the group.
 #[derive(Debug, Default)]
 pub(crate) struct LateStarts(NestedMap<LateStart>);
 
@@ -78,7 +80,8 @@ impl LateStarts {
         self.0.remove_outer(topic);
     }
 
-    /// The changes that rebuild this table, for a snapshot in the metadata journal.
+    /// The changes that rebuild this table, in batches. The broker writes them to its log when it persists a snapshot
+    /// of its metadata.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()

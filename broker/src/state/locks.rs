@@ -7,7 +7,7 @@ use minimq_protocol::body::MessageQueue;
 
 use crate::base::{HashMap, Mutex};
 
-/// Life of a lock that is not refreshed, ms.
+/// How long a lock lasts unless it is renewed.
 const LOCK_TTL_MS: i64 = 60_000;
 
 /// One lock.
@@ -15,7 +15,7 @@ const LOCK_TTL_MS: i64 = 60_000;
 pub struct QueueLock {
     /// The client that holds the lock.
     pub client_id: String,
-    /// When the lock was last taken or refreshed, ms since 1970.
+    /// When the lock was last taken or renewed, ms since 1970.
     pub refreshed_ms: i64,
 }
 
@@ -45,8 +45,9 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// The `queues` that the client does not hold, and may lock. A holder that `has_left` loses its locks early.
-    pub(crate) fn free_for(
+    /// Those of `queues` that the client could newly lock: they are unlocked, or another client's lock has expired, or
+    /// `has_left` returns true for that client's id.
+    pub(crate) fn lockable_by(
         &self,
         group: &str,
         client_id: &str,
@@ -66,8 +67,8 @@ impl QueueLocks {
         queues.iter().filter(is_free).cloned().collect()
     }
 
-    /// Renews the locks that the client holds. Returns the queues that it may have, each with `true` if the caller
-    /// still has to lock it.
+    /// Renews the client's locks on `queues`. Returns `(queue, needs_new_lock)` pairs: `false` for a renewed lock, and
+    /// `true` for a free queue, which the caller still has to lock. Omits queues that another client holds.
     pub(crate) fn renew(
         &self,
         group: &str,
@@ -104,7 +105,7 @@ impl QueueLocks {
         lock.is_some_and(|lock| lock.client_id == client_id)
     }
 
-    /// Gives a queue to a client, or frees it.
+    /// Locks a queue for `holder`, or unlocks it if that is `None`.
     pub(crate) fn set(
         &self,
         group: String,
@@ -142,7 +143,7 @@ impl QueueLocks {
         expired.map(|(group, queue, _)| (group, queue)).collect()
     }
 
-    /// Exchanges the content with that of a table that nobody else uses.
+    /// Swaps the content with `other`. This is not atomic, so no other thread may be using `other`.
     pub(crate) fn swap(&self, other: &Self) {
         self.groups.swap(&other.groups);
         let previous_count = self.count.swap(other.count(), Ordering::Relaxed);
@@ -158,7 +159,7 @@ impl QueueLocks {
         self.groups.lock().get(group).cloned().unwrap_or_default()
     }
 
-    /// All locks.
+    /// All locks, as `(group, queue, lock)`.
     pub fn snapshot(&self) -> Vec<(String, MessageQueue, QueueLock)> {
         let groups = self.groups.lock();
         groups

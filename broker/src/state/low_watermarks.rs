@@ -1,5 +1,8 @@
-//! The table of the topics' low watermarks. A low watermark is a commit log offset with the matching first offset of
-//! each queue. The topic's messages below it are hidden from every reader, because they have expired or were purged.
+//! The table of the topics' low watermarks. A low watermark is a commit log offset (`below`) with the matching first
+//! offset of each queue. The topic's messages below it are hidden from every reader, because they have expired or were
+//! purged.
+//!
+//! The table is updated by `Change`s from the journal, the broker's replicated log of metadata changes.
 
 pub(crate) use minimq_archive::LowWatermark;
 
@@ -32,14 +35,15 @@ struct Content {
 }
 
 impl Content {
-    fn topics_mut(&mut self) -> &mut HashMap<String, LowWatermark> {
+    fn topics_for_update(&mut self) -> &mut HashMap<String, LowWatermark> {
         self.revision += 1;
         &mut self.topics
     }
 }
 
 impl LowWatermarks {
-    /// Grows with each change, until the tables are replaced.
+    /// A counter of the changes to this table. It is not monotonic across `swap`, which brings in the other table's
+    /// count.
     pub(crate) fn revision(&self) -> u64 {
         self.0.read().revision
     }
@@ -75,16 +79,20 @@ impl LowWatermarks {
     pub(super) fn apply(&self, topic: String, watermark: LowWatermark) {
         let mut all = self.0.write();
         if watermark.below == 0 {
-            all.topics_mut().remove(&topic);
+            all.topics_for_update().remove(&topic);
             return;
         }
-        all.topics_mut().entry(topic).or_default().raise(watermark);
+        all.topics_for_update()
+            .entry(topic)
+            .or_default()
+            .raise(watermark);
     }
 
-    /// Sets the low watermark of a topic and of the listed queues, which brings expired messages back.
+    /// Overwrites a topic's low watermark with a lower one, which makes expired messages readable again. Queues that
+    /// `watermark` does not list keep their offsets.
     pub(super) fn lower(&self, topic: String, watermark: LowWatermark) {
         let mut all = self.0.write();
-        let current = all.topics_mut().entry(topic).or_default();
+        let current = all.topics_for_update().entry(topic).or_default();
         current.below = watermark.below;
         current.before_ms = watermark.before_ms;
         current.first_offsets.extend(watermark.first_offsets);
@@ -93,12 +101,12 @@ impl LowWatermarks {
     /// Clears a deleted topic's queue offsets, since its queues restart at 0. The log offset stays, or else a search by
     /// id or key would find purged messages again.
     pub(super) fn topic_deleted(&self, topic: &str) {
-        if let Some(watermark) = self.0.write().topics_mut().get_mut(topic) {
+        if let Some(watermark) = self.0.write().topics_for_update().get_mut(topic) {
             watermark.first_offsets.clear();
         }
     }
 
-    /// Exchanges the content with that of a table that nobody else uses.
+    /// Exchanges the contents of the two tables. No other thread may be using `other`.
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

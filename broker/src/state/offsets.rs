@@ -11,7 +11,7 @@ use crate::base::{HashMap, Mutex, RwLock};
 
 /// Between topic and group in the keys of `consumerOffset.json`.
 const SEPARATOR: char = '@';
-/// Minimum interval between log entries about refused offsets, ms.
+/// Minimum interval between log entries about offset commits that the broker has refused, ms.
 const REFUSAL_LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Offsets by queue id.
@@ -28,8 +28,9 @@ pub struct OffsetTable {
     slave_commits: Mutex<SlaveCommits>,
 }
 
-/// Commits that a slave receives while its master is unreachable. They are not part of the table, and are discarded
-/// when the log grows beyond `log_end`.
+/// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
+/// master's. They are discarded when the slave's commit log no longer ends at `log_end`, since replication has then
+/// resumed.
 #[derive(Debug, Default)]
 struct SlaveCommits {
     log_end: i64,
@@ -51,7 +52,7 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    fn queues(&mut self, group: &str, topic: &str) -> Option<&mut QueueOffsets> {
+    fn queues_mut(&mut self, group: &str, topic: &str) -> Option<&mut QueueOffsets> {
         self.groups.get_mut(group)?.get_mut(topic)
     }
 
@@ -68,7 +69,7 @@ impl Offsets {
     }
 
     pub(crate) fn set(&mut self, group: &str, topic: &str, queue_id: i32, offset: i64) {
-        let before = match self.queues(group, topic) {
+        let before = match self.queues_mut(group, topic) {
             Some(queues) => queues.insert(queue_id, offset),
             None => {
                 let topics = self.groups.entry(group.into()).or_default();
@@ -83,7 +84,7 @@ impl Offsets {
 
     fn remove_queue(&mut self, group: &str, topic: &str, queue_id: i32) {
         let removed = self
-            .queues(group, topic)
+            .queues_mut(group, topic)
             .and_then(|queues| queues.remove(&queue_id));
         self.count -= usize::from(removed.is_some());
     }
@@ -142,7 +143,7 @@ impl OffsetTable {
         for (key, queues) in table.offset_table {
             match key.split_once(SEPARATOR) {
                 Some((topic, group)) => {
-                    this.set(group, topic, &queues.into_iter().collect::<Vec<_>>())
+                    this.set_persisted(group, topic, &queues.into_iter().collect::<Vec<_>>())
                 }
                 None => tracing::warn!(
                     key,
@@ -192,7 +193,7 @@ impl OffsetTable {
     /// Sets a group's offset of a queue only if it already has one. Returns whether it had.
     pub fn update(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> bool {
         let mut content = self.content.write();
-        let queues = content.all.queues(group, topic);
+        let queues = content.all.queues_mut(group, topic);
         let Some(known) = queues.and_then(|queues| queues.get_mut(&queue_id)) else {
             return false;
         };
@@ -224,8 +225,8 @@ impl OffsetTable {
         content.unwritten = commits;
     }
 
-    /// Sets offsets that are in the journal.
-    pub(crate) fn set(&self, group: &str, topic: &str, queues: &[(i32, i64)]) {
+    /// Applies offsets that the journal already holds, so they need not be written again.
+    pub(crate) fn set_persisted(&self, group: &str, topic: &str, queues: &[(i32, i64)]) {
         self.change(|content| {
             for &(queue_id, offset) in queues {
                 content.all.set(group, topic, queue_id, offset);
@@ -249,18 +250,19 @@ impl OffsetTable {
             content.all.remove_topic(topic);
             content.unwritten.remove_topic(topic);
         });
-        // Clear the commits received as a slave too. A slave may apply a lost master's deletion only when it takes
-        // over, and has accepted commits for the old topic until then.
+        // Clear the commits received as a slave too. If the master fails just after deleting a topic, the slave may
+        // apply the deletion only when it becomes master. Until then it has accepted commits for the deleted topic.
         self.slave_commits.lock().offsets.remove_topic(topic);
     }
 
-    /// Takes the content of a table that nobody else uses.
-    pub(crate) fn swap(&self, other: &Self) {
+    /// Replaces this table's offsets with those of `other`, which is left empty and must not be in use.
+    pub(crate) fn replace_with(&self, other: &Self) {
         let mut incoming = std::mem::take(&mut *other.content.write());
         self.change(|content| std::mem::swap(content, &mut incoming));
     }
 
-    /// Calls `work` with the commits that this slave has received while its log has ended at `log_end`.
+    /// Calls `work` with the commits that this broker has received as a slave. `log_end` is the current end of the
+    /// commit log; if it has changed, the earlier commits are discarded first.
     pub(crate) fn with_slave_commits<R>(
         &self,
         log_end: i64,
@@ -294,14 +296,14 @@ impl OffsetTable {
             .unwrap_or_default()
     }
 
-    /// As [`queues`](Self::queues), without a copy. Commits wait meanwhile.
-    pub(crate) fn look<R>(
+    /// Calls `read` with a group's offsets in a topic, without copying them. Commits are blocked meanwhile.
+    pub(crate) fn with_queues<R>(
         &self,
         group: &str,
         topic: &str,
-        look: impl FnOnce(&QueueOffsets) -> R,
+        read: impl FnOnce(&QueueOffsets) -> R,
     ) -> Option<R> {
-        self.content.read().all.get(group, topic).map(look)
+        self.content.read().all.get(group, topic).map(read)
     }
 
     /// Whether a group has an offset in any queue of a topic.
@@ -386,7 +388,8 @@ impl OffsetTable {
     }
 }
 
-/// The reserved group under which the table keeps the dead letters that are handled.
+/// A reserved group name. Its entries are not consumer offsets: they record which dead letters an operator has replayed
+/// or discarded.
 pub(crate) const HANDLED_GROUP: &str = "CID_RMQ_SYS_MINIMQ_HANDLED";
 
 #[cfg(test)]

@@ -22,7 +22,9 @@ pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
 impl Tables {
     /// The retention recorded in the archive table; 0 if the topic is not archived.
     pub(crate) fn recorded_retention_hours(&self, topic: &str) -> i64 {
-        self.archived.look(topic, |entry| entry.hours).unwrap_or(0)
+        self.archived
+            .with_entry(topic, |entry| entry.hours)
+            .unwrap_or(0)
     }
 
     /// The retention that the topic's attributes and this configuration give it.

@@ -1,5 +1,6 @@
-//! A versioned table of named items, used for the topics and for the consumer groups. It is changed only through the
-//! journal (the metadata changes in the commit log).
+//! A versioned in-memory table of named items, used for the broker's topics and for its consumer groups. Each entry has
+//! an item, with the settings of RocketMQ 4.x, and its *extras*, the settings that 5.x adds. Changes reach the table
+//! only through the journal (the metadata records in the commit log).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -18,10 +19,10 @@ pub trait Item: Clone + Debug + Send + Sync + 'static {
     /// The key of the item.
     fn name(&self) -> &str;
 
-    /// Reads a table as RocketMQ writes it.
+    /// Parses a whole table from RocketMQ's JSON format.
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError>;
 
-    /// Removes the attributes that a request could not have set. Returns the reasons.
+    /// Removes the attributes that an admin request would be refused for. Returns an error for each.
     fn remove_unsupported(extras: &mut Self::Extras) -> Vec<AttributeError>;
 }
 
@@ -61,13 +62,13 @@ impl<V: Item> Table<V> {
     }
 
     /// The sorted names of the items whose extras satisfy `predicate`.
-    pub(crate) fn names_with(&self, predicate: impl Fn(&V::Extras) -> bool) -> Vec<String> {
+    pub(crate) fn names_by_extras(&self, predicate: impl Fn(&V::Extras) -> bool) -> Vec<String> {
         let mut names = self.names_where(|entry| predicate(&entry.extras));
         names.sort();
         names
     }
 
-    /// Reads an item and its extras in place. `read` must take no lock.
+    /// Calls `read` with an entry, without cloning it. `read` runs under the table's lock, and must take no other lock.
     pub(crate) fn with_entry<R>(&self, name: &str, read: impl FnOnce(&Entry<V>) -> R) -> Option<R> {
         self.0.read().items.get(name).map(read)
     }
@@ -117,7 +118,7 @@ impl<V: Item> Table<V> {
         )
     }
 
-    /// All items with their extras, as files and answers have them.
+    /// The table's version, and all entries sorted by name.
     pub(crate) fn entries(&self) -> (DataVersion, Entries<V>) {
         let (version, items) = {
             let table = self.0.read();

@@ -29,24 +29,32 @@ use super::topics::TopicTable;
 /// The tables. Services read them, and change them through the journal.
 #[derive(Debug)]
 pub(crate) struct Tables {
+    /// The local copy of the catalog, the cluster-wide settings on the name servers.
     pub(crate) catalog: Arc<CatalogCopy>,
     pub(crate) topics: Arc<TopicTable>,
+    /// For each topic, the offsets below which its messages are purged or expired.
     pub(crate) low_watermarks: Arc<LowWatermarks>,
     pub(crate) expiry: Arc<ExpiryTable>,
     pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
+    /// Groups that started reading a topic after its first message.
     pub(crate) late_starts: LateStarts,
+    /// Topics for which a group has offsets although it no longer subscribes to them.
     pub(crate) dropped_topics: DroppedTopics,
     pub(crate) locks: Arc<QueueLocks>,
+    /// How far each delay level has been delivered.
     pub(crate) delay: Arc<DelayQueue>,
     pub(crate) ended_transactions: EndedTransactions,
     pub(crate) timers: FinishedTimers,
+    /// The filter modules that operators have deployed, and their attachments to groups.
     pub(crate) deployed: Arc<DeployedFilterTable>,
+    /// The state of POP consumers: unacknowledged messages, and each group's consume mode (pull or POP).
     pub(crate) in_flight: InFlightTable,
-    /// The SQL filters. Each broker also registers and removes these by itself, since it computes its own filter
-    /// bitmaps. So loading a snapshot only adds filters.
+    /// The consumers' SQL filters. Unlike the other tables, this one is also changed outside the journal: each broker
+    /// registers and removes filters itself, since it computes its own filter bitmaps. So loading a snapshot adds
+    /// filters, but removes none.
     pub(crate) filters: Arc<RegisteredFilters>,
 }
 
@@ -110,7 +118,7 @@ impl Tables {
                 group,
                 topic,
                 queues,
-            } => self.offsets.set(&group, &topic, &queues),
+            } => self.offsets.set_persisted(&group, &topic, &queues),
             Change::OffsetsDeleted { group, topic } => {
                 self.offsets.remove(&group, topic.as_deref());
                 self.late_starts.remove(&group, topic.as_deref());
@@ -151,6 +159,7 @@ impl Tables {
                 self.in_flight.forget_modes(Some(&group), Some(&topic))
             }
             Change::Catalog(edit) => self.catalog.apply(edit),
+            // A change from a later release, marked as safe to ignore.
             Change::Optional { .. } => {}
             // These concern the log, not the tables.
             Change::CopiesFollow
@@ -160,11 +169,12 @@ impl Tables {
         }
     }
 
-    /// The changes that rebuild these tables, item by item. A change has at most `max_queues` offsets, or
-    /// `max_part_len` bytes of a filter module.
+    /// The changes that rebuild these tables. Each item of the iterator is a list of changes that must be written
+    /// together. A change has at most `max_queues` offsets, or `max_part_len` bytes of a filter module.
     ///
-    /// The tables may change between two items, so an item is read only when it is asked for. Only SQL filters and progress are read
-    /// at once, since their changes may be applied in any order.
+    /// Other changes may be written to the journal between two items, and a stale item would undo them. So each item is
+    /// read from its table lazily. Only the SQL filters and `progress` are read up front, since their changes give the
+    /// same result in any order.
     pub(crate) fn snapshot(
         &self,
         max_queues: usize,
@@ -222,8 +232,8 @@ impl Tables {
             .chain(std::iter::once_with(|| self.expiry.changes()))
             .chain(self.archived.snapshot_items(max_queues))
             .chain(groups)
-            // In-flight changes set consumer offsets too. The offset table must follow them, in case a group has gone
-            // back to pulling.
+            // Applying POP state also sets the group's consumer offsets. If the group has since gone back to pulling,
+            // those are stale, so the offset table comes afterwards and overwrites them.
             .chain(self.in_flight.snapshot_items(max_queues))
             .chain(offsets)
             .chain(self.late_starts.snapshot_items())
@@ -250,25 +260,26 @@ impl Tables {
             .chain(self.timers.changes())
     }
 
-    /// Calls `look` with a queue's in-flight state, if the group consumes the queue by POP. That state is outdated, and
-    /// ignored, if something else has moved the consumer offset since.
+    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is none, or if it is stale: its lowest
+    /// unacknowledged offset is not the group's consumer offset, so a pull consumer or a reset has moved that offset
+    /// since.
     pub(crate) fn with_in_flight_queue<R>(
         &self,
         (group, topic): (&str, &str),
         queue_id: i32,
-        look: impl FnOnce(&InFlightQueue) -> R,
+        read: impl FnOnce(&InFlightQueue) -> R,
     ) -> Option<R> {
-        self.in_flight.look(group, topic, |entry| {
+        self.in_flight.with_topic(group, topic, |entry| {
             let is_current = |queue: &&InFlightQueue| {
-                self.offsets.get(group, topic, queue_id) == Some(queue.lowest())
+                self.offsets.get(group, topic, queue_id) == Some(queue.consumer_offset())
             };
-            entry.queues.get(&queue_id).filter(is_current).map(look)
+            entry.queues.get(&queue_id).filter(is_current).map(read)
         })
     }
 
     /// Whether the group consumes any queue of the topic by POP.
-    pub(crate) fn receives(&self, group: &str, topic: &str) -> bool {
-        let ids = self.in_flight.look(group, topic, |entry| {
+    pub(crate) fn consumes_by_pop(&self, group: &str, topic: &str) -> bool {
+        let ids = self.in_flight.with_topic(group, topic, |entry| {
             entry.queues.keys().copied().collect::<Vec<_>>()
         });
         ids.into_iter().any(|id| {
@@ -277,7 +288,8 @@ impl Tables {
         })
     }
 
-    /// Takes the content of other tables, one table at a time, so that readers never find one half built.
+    /// Replaces the content of these tables with that of `other`. Each table is swapped as a whole, so readers never
+    /// find one half built.
     pub(crate) fn replace(&self, other: &Self) {
         // First, so that no topic is served without its filters.
         self.deployed.swap(&other.deployed);
@@ -287,7 +299,7 @@ impl Tables {
         self.topics.swap(&other.topics);
         self.groups.swap(&other.groups);
         self.account_quotas.swap(&other.account_quotas);
-        self.offsets.swap(&other.offsets);
+        self.offsets.replace_with(&other.offsets);
         self.in_flight.swap(&other.in_flight);
         self.late_starts.swap(&other.late_starts);
         self.dropped_topics.swap(&other.dropped_topics);
@@ -299,11 +311,13 @@ impl Tables {
         self.catalog.swap(&other.catalog);
     }
 
-    /// Replaces the consumer offsets by those of a file or of a master without a journal. That broker may have
-    /// renumbered the half messages, so the set of ended transactions is cleared. Their op messages still show that
-    /// they have ended.
+    /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
+    ///
+    /// Also clears `ended_transactions`. It lists the queue offsets of half (prepared) messages, which the broker that
+    /// wrote those offsets may have assigned anew. Nothing is lost, because each ended transaction also has a marker
+    /// message (op message) in the log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
-        self.offsets.swap(&OffsetTable::from_wrapper(table));
+        self.offsets.replace_with(&OffsetTable::from_wrapper(table));
         self.ended_transactions.swap(&EndedTransactions::default());
     }
 }

@@ -1,4 +1,5 @@
-//! The table of topics, and the topics that every master has.
+//! The broker's table of topics, and the system topics that every master has. An entry consists of the settings of
+//! RocketMQ 4.x (`base`) and those that 5.x adds, such as attributes (`extras`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ impl Item for TopicConfig {
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
         let mut all: FullTopicTable = decode_table(json)?;
+        // The map's key is authoritative for a topic's name.
         for (name, topic) in &mut all.topic_config_table {
             Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
         }
@@ -57,7 +59,7 @@ impl TopicTable {
         }
     }
 
-    /// The table without attributes.
+    /// The table in the format of RocketMQ 4.x, without extras.
     pub fn to_wrapper(&self) -> TopicConfigWrapper {
         let (data_version, topic_config_table) = self.to_map();
         TopicConfigWrapper {
@@ -66,7 +68,7 @@ impl TopicTable {
         }
     }
 
-    /// One topic alone, with the version of the table.
+    /// Like `to_body`, with only this topic.
     pub(crate) fn single_topic_body(&self, topic: &TopicConfig) -> FullTopicTable {
         FullTopicTable {
             data_version: self.version(),
@@ -87,7 +89,9 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
         ..TopicConfig::new(name)
     };
     let broker = &config.broker;
-    let inherited = |enabled| {
+    // The topics named after the cluster and the broker always exist. Disabling one only removes its read and write
+    // permissions.
+    let perm_if_enabled = |enabled| {
         if enabled {
             READ_WRITE | perm::INHERIT
         } else {
@@ -100,12 +104,12 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
         topic(
             &broker.broker_cluster_name,
             16,
-            inherited(broker.cluster_topic_enable),
+            perm_if_enabled(broker.cluster_topic_enable),
         ),
         topic(
             &broker.broker_name,
             1,
-            inherited(broker.broker_topic_enable),
+            perm_if_enabled(broker.broker_topic_enable),
         ),
         topic(name::OFFSET_MOVED_TOPIC, 1, READ_WRITE),
         topic(name::SCHEDULE_TOPIC, 18, READ_WRITE),
@@ -114,7 +118,8 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
             1,
             READ_WRITE,
         ),
-        // List the transaction topics, or their queues would be mistaken for unused ones.
+        // The internal transaction topics must be in the table, or the cleanup of unused topics would delete their
+        // queues.
         topic(name::TRANS_HALF_TOPIC, 1, READ_WRITE),
         topic(name::TRANS_CHECK_MAX_TIME_TOPIC, 1, READ_WRITE),
     ];

@@ -76,7 +76,7 @@ impl Schedule {
                 return Ok(());
             }
             let block = first / TIMERS_PER_BLOCK;
-            self.add(&entries.read(block, finished.waiting(block, &(first..offsets.end)))?);
+            self.add(&entries.read(block, finished.waiting_bits(block, &(first..offsets.end)))?);
             self.loaded_to = offsets.end.min((block + 1) * TIMERS_PER_BLOCK);
         }
     }
@@ -113,7 +113,7 @@ impl Schedule {
     ) -> Result<Vec<Timer>, StoreError> {
         let mut timers = entries.read(
             block,
-            finished.waiting(block, &(entries.offsets().start..self.loaded_to)),
+            finished.waiting_bits(block, &(entries.offsets().start..self.loaded_to)),
         )?;
         let first = self.remove(block).map(|(first, _)| first);
         // Timers before the block's recorded earliest one were already taken, even if they are not finished yet.

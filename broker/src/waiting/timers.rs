@@ -130,7 +130,7 @@ impl Waiting {
         let log = self.store.log();
         let offsets = queue.waiting_offsets(tables);
         let block = offsets.start / TIMERS_PER_BLOCK;
-        let mut old = queue.read(block, tables.timers.waiting(block, &offsets))?;
+        let mut old = queue.read(block, tables.timers.waiting_bits(block, &offsets))?;
         let first = PhysicalOffset(old.first().map_or(0, |timer| timer.log_offset));
         let below = below.min(log.next_file_start(first).get());
         old.retain(|timer| timer.log_offset < below);

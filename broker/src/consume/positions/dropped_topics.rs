@@ -69,6 +69,6 @@ impl Positions {
 
     fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
         let sum = |queues: &QueueOffsets| queues.values().copied().fold(0, i64::wrapping_add);
-        self.offsets.look(group, topic, sum)
+        self.offsets.with_queues(group, topic, sum)
     }
 }

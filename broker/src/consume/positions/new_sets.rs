@@ -100,7 +100,7 @@ impl Positions {
             topic: topic.to_owned(),
             group: group.to_owned(),
             at_ms: Some(self.clock.now_ms()),
-            asked_sets: self.new_sets.asked_sets.lock().clone(),
+            confirming_sets: self.new_sets.asked_sets.lock().clone(),
         };
         let change = Change::LateStart(start.clone());
         if self
@@ -127,7 +127,7 @@ impl Positions {
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));
-            starts.retain_mut(|start| start.asked_sets.insert(set.to_owned()));
+            starts.retain_mut(|start| start.confirming_sets.insert(set.to_owned()));
             starts
         };
         if confirmed().is_empty() {

@@ -119,7 +119,7 @@ impl Positions {
                 .tables()
                 .with_in_flight_queue((group, topic), queue_id, |queue| {
                     let mut stats = ReceivedQueue::default();
-                    stats.oldest_offset = queue.lowest().max(first);
+                    stats.oldest_offset = queue.consumer_offset().max(first);
                     stats.cursor = queue.cursor().max(first);
                     // The cursor is the first offset that the broker has not yet considered for delivery. The
                     // unacknowledged messages before it are "pending": in flight, or still waiting if they have had no

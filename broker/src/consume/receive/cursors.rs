@@ -24,25 +24,29 @@ impl GroupWorker {
         let service = &self.service;
         let group = &*self.group;
         let topic = &*self.topic;
-        let (ids, version) = service.log.tables().in_flight.look(group, topic, |state| {
-            // `lowest`, the first unacknowledged offset, equals the committed offset unless something else has moved
-            // that, such as a pull or a reset.
-            let needs_init = |offsets: &QueueOffsets, id: &i32| {
-                state
-                    .queues
-                    .get(id)
-                    .is_none_or(|queue| offsets.get(id) != Some(&queue.lowest()))
-            };
-            let to_init = service.offsets.look(group, topic, |offsets| {
-                (0..count)
-                    .filter(|id| needs_init(offsets, id))
-                    .collect::<Vec<_>>()
+        let (ids, version) = service
+            .log
+            .tables()
+            .in_flight
+            .with_topic(group, topic, |state| {
+                // `consumer_offset`, the first unacknowledged offset, equals the committed offset unless something else has moved
+                // that, such as a pull or a reset.
+                let needs_init = |offsets: &QueueOffsets, id: &i32| {
+                    state
+                        .queues
+                        .get(id)
+                        .is_none_or(|queue| offsets.get(id) != Some(&queue.consumer_offset()))
+                };
+                let to_init = service.offsets.with_queues(group, topic, |offsets| {
+                    (0..count)
+                        .filter(|id| needs_init(offsets, id))
+                        .collect::<Vec<_>>()
+                });
+                (
+                    to_init.unwrap_or_else(|| (0..count).collect()),
+                    state.version,
+                )
             });
-            (
-                to_init.unwrap_or_else(|| (0..count).collect()),
-                state.version,
-            )
-        });
         self.init_queues(
             ids.into_iter().map(QueueRef::Topic).collect(),
             version,

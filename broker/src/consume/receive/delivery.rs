@@ -106,7 +106,7 @@ impl GroupWorker {
             let run = PendingRun {
                 len: 1,
                 attempts: failures.saturating_add(1),
-                key: order_key,
+                group_hash: order_key,
                 holder,
                 delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),

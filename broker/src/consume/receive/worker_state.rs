@@ -82,15 +82,19 @@ impl GroupWorker {
         let service = &self.service;
         let group = &*self.group;
         let mut visit_topic = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
-            service.log.tables().in_flight.look(group, topic, |state| {
-                for (id, queue) in &state.queues {
-                    // With POP, the group's committed offset is the queue's lowest unfinished offset. If the two
-                    // differ, the offset was moved in another way, and the in-flight state is outdated.
-                    if service.offsets.get(group, topic, *id) == Some(queue.lowest()) {
-                        visit(queue_ref(*id), queue);
+            service
+                .log
+                .tables()
+                .in_flight
+                .with_topic(group, topic, |state| {
+                    for (id, queue) in &state.queues {
+                        // With POP, the group's committed offset is the queue's lowest unfinished offset. If the two
+                        // differ, the offset was moved in another way, and the in-flight state is outdated.
+                        if service.offsets.get(group, topic, *id) == Some(queue.consumer_offset()) {
+                            visit(queue_ref(*id), queue);
+                        }
                     }
-                }
-            });
+                });
         };
         visit_topic(&self.topic, QueueRef::Topic);
         if self.topic != self.retry_topic {
@@ -103,7 +107,7 @@ impl GroupWorker {
             .log
             .tables()
             .in_flight
-            .look(&self.group, topic, |state| state.version)
+            .with_topic(&self.group, topic, |state| state.version)
     }
 
     /// The versions of the in-flight state of the topic and the retry topic. They change with every change to a queue

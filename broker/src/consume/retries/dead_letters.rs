@@ -52,9 +52,11 @@ impl<'b> DeadLetterQueue<'b> {
         let reader = retries.store.reader();
         let end = reader.max_offset(&topic, 0).get().min(ANCHOR_KEY.into());
         let readable = reader.min_offset(&topic, 0).get().max(0)..end;
-        let stored = retries.offsets.look(HANDLED_GROUP, &topic, |stored| {
-            last_handled(stored).zip(stored.get(&ANCHOR_KEY).copied())
-        });
+        let stored = retries
+            .offsets
+            .with_queues(HANDLED_GROUP, &topic, |stored| {
+                last_handled(stored).zip(stored.get(&ANCHOR_KEY).copied())
+            });
         // Trust the stored ranges only if the last handled dead letter is still at the anchor's log offset.
         let last_range = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
@@ -88,8 +90,8 @@ impl<'b> DeadLetterQueue<'b> {
         };
         let offsets = &self.retries.offsets;
         // Without `last_range`, any stored ranges are stale, and are ignored.
-        let near =
-            (self.last_range.as_ref()).and_then(|_| offsets.look(HANDLED_GROUP, &self.topic, near));
+        let near = (self.last_range.as_ref())
+            .and_then(|_| offsets.with_queues(HANDLED_GROUP, &self.topic, near));
         near.unwrap_or_default()
     }
 
@@ -176,7 +178,9 @@ impl<'b> DeadLetterQueue<'b> {
 /// Whether a group's dead letter at this queue offset is unhandled.
 pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Result<bool, Refusal> {
     let topic = name::dlq_topic(group);
-    let last = retries.offsets.look(HANDLED_GROUP, &topic, last_handled);
+    let last = retries
+        .offsets
+        .with_queues(HANDLED_GROUP, &topic, last_handled);
     // The offset is beyond all stored ranges, so it does not matter whether they are stale. That saves checking the
     // anchor, which may need a slow read from the archive while the caller holds the journal's lock.
     if last.flatten().is_none_or(|last| last.end <= offset) {
@@ -274,7 +278,7 @@ impl Retries {
                 || running
                     .subscriptions
                     .keys()
-                    .any(|topic| self.log.tables().receives(group, topic))
+                    .any(|topic| self.log.tables().consumes_by_pop(group, topic))
         };
         let way = if running.model == Some(MessageModel::Broadcasting) {
             "each get all messages"

@@ -2,8 +2,8 @@
 //! because it was written under a longer one. This file does no I/O.
 //!
 //! Masters record a list of `RetentionPeriod`s in the replicated metadata, so that a failover or a restore does not
-//! shorten the retention. A period keeps the log below the offset `below` for `hours`. The last period is *open*
-//! (`below` is `OPEN`), and also covers future messages; the others are *closed*. `is_requested` marks a period set by
+//! shorten the retention. A period keeps the log below the offset `end_offset` for `hours`. The last period is *open*
+//! (`end_offset` is `OPEN`), and also covers future messages; the others are *closed*. `is_set_by_admin` marks a period set by
 //! an admin request instead of a configuration file.
 
 use std::ops::Range;
@@ -13,9 +13,9 @@ use crate::state::RetentionPeriod;
 /// The retention that applies when no period is recorded. It is part of the storage format, and must stay the same even
 /// if the default of `fileReservedTime` changes.
 pub(super) const IMPLIED_RETENTION: RetentionPeriod = RetentionPeriod {
-    below: RetentionPeriod::OPEN,
+    end_offset: RetentionPeriod::OPEN,
     hours: 72,
-    is_requested: false,
+    is_set_by_admin: false,
 };
 
 /// Who wrote the log before this master did.
@@ -52,7 +52,7 @@ impl RetentionOrigin {
         // An admin request sets the retention for the whole log.
         if self.request_overrides(recorded) {
             return vec![RetentionPeriod {
-                is_requested: true,
+                is_set_by_admin: true,
                 ..configured
             }];
         }
@@ -69,14 +69,14 @@ impl RetentionOrigin {
         // The setting differs from the open period, which came from an admin request or another broker. Close that
         // period at the end of the log, so that existing messages keep it. In the other case the operator has edited
         // this broker's own configuration, and the new value applies to existing messages too.
-        if last.is_requested || !was_set_by_this_broker {
+        if last.is_set_by_admin || !was_set_by_this_broker {
             periods.push(RetentionPeriod {
-                below: log.end,
+                end_offset: log.end,
                 ..last
             });
         }
         // Keep only the periods that are longer than the new setting, and still cover some of the log.
-        periods.retain(|period| period.hours > hours && period.below > log.start);
+        periods.retain(|period| period.hours > hours && period.end_offset > log.start);
         periods.push(configured);
         periods
     }
@@ -86,7 +86,7 @@ impl RetentionOrigin {
     /// admin request, which may have been meant for this slave too and not have reached it.
     pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
         let applies = |period: &RetentionPeriod| {
-            (period.is_requested || period.below != RetentionPeriod::OPEN)
+            (period.is_set_by_admin || period.end_offset != RetentionPeriod::OPEN)
                 && !self.request_overrides(recorded)
         };
         recorded.iter().copied().filter(applies).collect()

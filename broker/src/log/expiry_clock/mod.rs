@@ -182,7 +182,7 @@ impl ExpiryClock {
         let periods = self
             .retention_periods()
             .into_iter()
-            .filter(|period| offset < period.below);
+            .filter(|period| offset < period.end_offset);
         let hours = periods.map(|period| period.hours).max()?;
         (hours > self.config.get().store.file_reserved_time).then_some(hours)
     }

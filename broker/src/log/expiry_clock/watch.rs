@@ -223,7 +223,7 @@ impl ClockMonitor {
             && self.last_sample.log_end == self.recorded_end
             && recorded.0.len() == corrections.0.len();
         (recorded != *corrections && !is_caused_by_own_record).then(|| ExpiryEdit::Corrections {
-            member: *member_id.get_or_insert_with(|| fastrand::i64(0..)),
+            broker_id: *member_id.get_or_insert_with(|| fastrand::i64(0..)),
             corrections: corrections.clone(),
         })
     }

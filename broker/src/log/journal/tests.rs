@@ -270,7 +270,7 @@ fn any_change(random: &mut fastrand::Rng) -> Change {
     let run = PendingRun {
         len: 2,
         attempts: 1,
-        key: 0,
+        group_hash: 0,
         holder: 0,
         delivered_ms: 1,
         due_ms: 2,

@@ -496,7 +496,7 @@ impl DiscoveryClient<'_> {
             .broker
             .positions
             .late_start(&reader.group, &reader.topic);
-        let unconfirmed = start.filter(|start| !start.asked_sets.contains(set));
+        let unconfirmed = start.filter(|start| !start.confirming_sets.contains(set));
         let Some(start_ms) = unconfirmed.and_then(|start| start.at_ms) else {
             return Ok(false);
         };

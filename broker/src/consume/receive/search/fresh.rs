@@ -162,7 +162,7 @@ impl Search<'_> {
 
     fn apply_verdict(&mut self, scan: &mut QueueScan, message: MessageView, verdict: Verdict) {
         let is_in_order = self.limits.is_in_order;
-        let key = if is_in_order {
+        let group_hash = if is_in_order {
             ordering_key(&message)
         } else {
             0
@@ -170,11 +170,11 @@ impl Search<'_> {
         // In ordered delivery, a message waits if its message group has an earlier pending message, from this search or
         // a previous one, or if the answer is full.
         let mut must_wait = || {
-            !scan.pending_group_keys.insert(key)
+            !scan.pending_group_keys.insert(group_hash)
                 || self.remaining_count() == 0
                 || self
                     .worker
-                    .with_queue(scan.id, |queue| queue.has_pending_in_group(key))
+                    .with_queue(scan.id, |queue| queue.has_pending_in_group(group_hash))
                     == Some(true)
         };
         // What the message has to wait for. `None` means that it is delivered now.
@@ -185,12 +185,12 @@ impl Search<'_> {
         };
         self.outcome.delivery.newly_pending += 1;
         let Some(due) = due else {
-            return self.select(scan.id, message, 0, key);
+            return self.select(scan.id, message, 0, group_hash);
         };
         scan.untried += 1;
         let run = PendingRun {
             len: 1,
-            key,
+            group_hash,
             due_ms: due.to_stored(),
             ..PendingRun::default()
         };

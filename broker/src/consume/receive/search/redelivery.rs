@@ -42,7 +42,7 @@ impl Search<'_> {
             if self.worker.holders.contains_key(&run.holder)
                 && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
-                self.plan_step(queue_ref, run.due_at(offsets, now_ms + RENEWAL_MS));
+                self.plan_step(queue_ref, run.reschedule_step(offsets, now_ms + RENEWAL_MS));
             } else if self.remaining_count() > 0 {
                 self.redeliver(queue_ref, offsets, run).await?;
             }
@@ -120,11 +120,11 @@ impl Search<'_> {
         for (message, verdict) in verdicts {
             let offsets = message.queue_offset()..message.queue_offset() + 1;
             match verdict {
-                Verdict::Kept => self.select(queue_ref, message, run.attempts, run.key),
+                Verdict::Kept => self.select(queue_ref, message, run.attempts, run.group_hash),
                 Verdict::Dropped => self.plan_removal(queue_ref, Step::End(offsets)),
                 Verdict::Parked(topic) => self.plan_removal(
                     queue_ref,
-                    run.due_at(offsets, Due::Parked(topic).to_stored()),
+                    run.reschedule_step(offsets, Due::Parked(topic).to_stored()),
                 ),
             }
         }
