@@ -11,13 +11,14 @@ use minimq_protocol::name;
 use super::{Item, Kind, MessageType, PullProgress, Puts, Sizes, Stats};
 
 /// Maximum number of entries in a cache. A full cache is cleared.
-const MAX_NAMES: usize = 4000;
+const MAX_ENTRIES: usize = 4000;
 
+/// The counters for the sends to one topic.
 #[derive(Debug)]
 struct PutItems {
-    nums: Arc<Item>,
-    size: Arc<Item>,
-    puts: Arc<Puts>,
+    message_count: Arc<Item>,
+    byte_count: Arc<Item>,
+    sizes_by_type: Arc<Puts>,
     /// The type of all messages in the topic, if it is a system topic for one type.
     fixed_type: Option<MessageType>,
 }
@@ -25,9 +26,9 @@ struct PutItems {
 impl PutItems {
     fn new(stats: &Stats, topic: &str) -> Self {
         Self {
-            nums: stats.item(Kind::TopicPutNums, topic),
-            size: stats.item(Kind::TopicPutSize, topic),
-            puts: stats.puts.of(topic),
+            message_count: stats.item(Kind::TopicPutNums, topic),
+            byte_count: stats.item(Kind::TopicPutSize, topic),
+            sizes_by_type: stats.puts.of(topic),
             fixed_type: match topic {
                 name::SCHEDULE_TOPIC | name::TIMER_TOPIC => Some(MessageType::Delay),
                 name::TRANS_HALF_TOPIC => Some(MessageType::Transaction),
@@ -36,15 +37,15 @@ impl PutItems {
         }
     }
 
-    fn count(&self, stored: &StoredMessages<'_>) {
-        self.nums.add(stored.messages(), stored.calls);
-        self.size.add(stored.bytes(), stored.calls);
+    fn record(&self, stored: &StoredMessages<'_>) {
+        self.message_count.add(stored.messages(), stored.calls);
+        self.byte_count.add(stored.bytes(), stored.calls);
         let sent_type = if stored.ordered {
             MessageType::Fifo
         } else {
             MessageType::Normal
         };
-        self.puts
+        self.sizes_by_type
             .add(self.fixed_type.unwrap_or(sent_type), &stored.sizes);
     }
 }
@@ -57,7 +58,8 @@ pub struct PutCache {
 }
 
 impl PutCache {
-    /// Counts messages whose type and individual sizes are unknown.
+    /// Counts stored messages of which only the number and total size are known. They count as unordered messages of
+    /// the average size.
     pub fn count(&mut self, stats: &Stats, stored: &Stored<'_>) {
         let mut sizes = Sizes::default();
         let average = stored.bytes / stored.count.max(1);
@@ -84,11 +86,11 @@ impl PutCache {
             self.generation = generation;
         }
         match self.topics.get(stored.topic) {
-            Some(items) => items.count(stored),
+            Some(items) => items.record(stored),
             None => {
                 let items = PutItems::new(stats, stored.topic);
-                items.count(stored);
-                if self.topics.len() >= MAX_NAMES {
+                items.record(stored);
+                if self.topics.len() >= MAX_ENTRIES {
                     self.topics.clear();
                 }
                 self.topics.insert(stored.topic.into(), items);
@@ -97,11 +99,12 @@ impl PutCache {
         let messages = stored.messages();
         let bytes = stored.bytes();
         stats.broker_put.add(messages, stored.calls);
-        stats.delayed(stored.topic, stored.queue_id, messages, bytes);
+        // Update the per-level counters if these messages were stored with a delay level.
+        stats.count_if_delayed(stored.topic, stored.queue_id, messages, bytes);
     }
 }
 
-/// Messages stored one after the other in one queue, by their number and total size.
+/// A summary of consecutive messages stored in one queue: only their number and total size.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
     /// The topic under which the messages are stored.
@@ -116,7 +119,7 @@ pub struct Stored<'a> {
     pub bytes: i64,
 }
 
-/// Messages stored one after the other in one queue, by their type and sizes.
+/// Like `Stored`, but with a histogram of the sizes, and whether the messages are ordered.
 #[derive(Debug, Clone, Copy)]
 pub struct StoredMessages<'a> {
     /// The topic under which the messages are stored.
@@ -144,8 +147,8 @@ impl StoredMessages<'_> {
 /// The counters for one group's pulls from one queue.
 #[derive(Debug)]
 pub struct GetItems {
-    nums: Arc<Item>,
-    size: Arc<Item>,
+    message_count: Arc<Item>,
+    byte_count: Arc<Item>,
     latency: Arc<Item>,
     pub(crate) pulled: Arc<PullProgress>,
 }
@@ -181,20 +184,20 @@ impl Stats {
 
     /// Counts messages that were delivered to a consumer.
     pub fn got(&self, items: &GetItems, count: usize, bytes: usize) {
-        items.nums.add(count as i64, 1);
-        items.size.add(bytes as i64, 1);
+        items.message_count.add(count as i64, 1);
+        items.byte_count.add(bytes as i64, 1);
         self.broker_get.add(count as i64, 1);
     }
 }
 
-type QueuesOfTopic = HashMap<Box<str>, BTreeMap<i32, Arc<GetItems>>>;
+type ItemsByTopicAndQueue = HashMap<Box<str>, BTreeMap<i32, Arc<GetItems>>>;
 
 /// The counters of the groups and queues that a connection pulls for.
 #[derive(Debug, Default)]
 pub struct GetCache {
     generation: u64,
     entry_count: usize,
-    groups: HashMap<Box<str>, QueuesOfTopic>,
+    groups: HashMap<Box<str>, ItemsByTopicAndQueue>,
 }
 
 impl GetCache {
@@ -220,12 +223,12 @@ impl GetCache {
         let queue_key = queue_key(group, topic, queue_id);
         let latency_key = if by_queue { &queue_key } else { &key };
         let items = Arc::new(GetItems {
-            nums: stats.item(Kind::GroupGetNums, &key),
-            size: stats.item(Kind::GroupGetSize, &key),
+            message_count: stats.item(Kind::GroupGetNums, &key),
+            byte_count: stats.item(Kind::GroupGetSize, &key),
             latency: stats.item(Kind::GroupGetLatency, latency_key),
             pulled: stats.pulled.of(&queue_key),
         });
-        if self.entry_count >= MAX_NAMES {
+        if self.entry_count >= MAX_ENTRIES {
             self.clear();
         }
         let topics = self.groups.entry(group.into()).or_default();
@@ -253,7 +256,7 @@ mod tests {
         let stats = Stats::new("C1", &levels, 0);
         let mut puts = PutCache::default();
         let mut gets = GetCache::default();
-        let names: Vec<_> = (0..=MAX_NAMES).map(|n| format!("topic{n}")).collect();
+        let names: Vec<_> = (0..=MAX_ENTRIES).map(|n| format!("topic{n}")).collect();
         let (last, others) = names.split_last().unwrap();
         let mut use_topic = |topic: &String| {
             let stored = StoredMessages {
@@ -270,7 +273,7 @@ mod tests {
         for topic in others.iter().chain(others) {
             use_topic(topic);
         }
-        assert_eq!(use_topic(&others[0]), (MAX_NAMES, MAX_NAMES));
+        assert_eq!(use_topic(&others[0]), (MAX_ENTRIES, MAX_ENTRIES));
         assert_eq!(use_topic(last), (1, 1));
     }
 

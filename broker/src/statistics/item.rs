@@ -1,4 +1,5 @@
-//! One counter, and its statistics over a minute, an hour and a day.
+//! One counter of the broker's statistics, such as the messages sent to a topic. Its running totals are sampled
+//! periodically, and the samples give the sum, rate and average over the last minute, hour and day.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -36,16 +37,17 @@ struct Sample {
     times: i64,
 }
 
-/// A sum and how often something was added to it.
+/// A running total (`value`) and the number of events that contributed to it (`times`).
 #[derive(Debug, Default)]
 pub struct Item {
     value: AtomicI64,
     times: AtomicI64,
+    /// The recent samples, oldest first, indexed by `Period`.
     samples: Mutex<[VecDeque<Sample>; 3]>,
 }
 
 impl Item {
-    /// Adds to the counter.
+    /// Records `times` events whose values add up to `value`.
     pub fn add(&self, value: i64, times: i64) {
         self.value.fetch_add(value, Ordering::Relaxed);
         self.times.fetch_add(times, Ordering::Relaxed);
@@ -58,9 +60,10 @@ impl Item {
 
     /// Takes a sample.
     pub fn sample(&self, period: Period, now_ms: i64) {
-        let (interval_ms, kept) = period.sampling();
+        let (interval_ms, max_samples) = period.sampling();
         let mut samples = self.samples.lock();
         let list = &mut samples[period as usize];
+        // Start with a zero sample one interval earlier, so that the first real sample already gives a rate.
         if list.is_empty() {
             list.push_back(Sample {
                 at_ms: now_ms - interval_ms,
@@ -73,7 +76,7 @@ impl Item {
             value: self.value.load(Ordering::Relaxed),
             times: self.times.load(Ordering::Relaxed),
         });
-        if list.len() > kept {
+        if list.len() > max_samples {
             list.pop_front();
         }
     }

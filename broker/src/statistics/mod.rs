@@ -3,6 +3,9 @@
 //!
 //! Counters ([`Item`]) are atomics, and all messages of a socket read are added at once. Each connection caches its
 //! counters ([`PutCache`], [`GetCache`]), so a key is looked up under a lock only when it is new to the connection.
+//!
+//! As in RocketMQ, a *put* stores messages and a *get* reads them for a consumer. A counter keeps a sum and a number of
+//! events, which `add(value, times)` increases.
 
 mod cache;
 mod item;
@@ -97,7 +100,7 @@ struct DelayItems {
 /// All statistics.
 #[derive(Debug)]
 pub struct Stats {
-    kinds: Vec<Table<Item>>,
+    counters_by_kind: Vec<Table<Item>>,
     /// Incremented when counters are removed, to invalidate the connections' caches.
     generation: AtomicU64,
     broker_put: Arc<Item>,
@@ -119,7 +122,7 @@ impl Stats {
     /// Creates empty statistics.
     pub fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
         let mut stats = Self {
-            kinds: Kind::ALL.iter().map(|_| Table::default()).collect(),
+            counters_by_kind: Kind::ALL.iter().map(|_| Table::default()).collect(),
             generation: AtomicU64::new(0),
             broker_put: Arc::default(),
             broker_get: Arc::default(),
@@ -147,7 +150,7 @@ impl Stats {
     }
 
     fn table(&self, kind: Kind) -> &Table<Item> {
-        &self.kinds[kind as usize]
+        &self.counters_by_kind[kind as usize]
     }
 
     /// The item of a key. Created if it does not exist.
@@ -155,7 +158,7 @@ impl Stats {
         self.table(kind).of(key)
     }
 
-    /// Names and sums of a kind.
+    /// Each key of this kind with its counter's total.
     pub fn sums(&self, kind: Kind) -> Vec<(Box<str>, u64)> {
         let items = self.table(kind).all().into_iter();
         let sum = |item: &Item| u64::try_from(item.sum()).unwrap_or(0);
@@ -228,12 +231,12 @@ impl Stats {
             sizes.add(result.size);
             self.puts.of(message.topic).add(message_type, &sizes);
             self.broker_put.add(1, 1);
-            self.delayed(message.topic, message.queue_id, 1, bytes);
+            self.count_if_delayed(message.topic, message.queue_id, 1, bytes);
         }
     }
 
     /// Counts messages that are added to the queue of a delay level.
-    fn delayed(&self, topic: &str, queue_id: i32, count: i64, bytes: i64) {
+    fn count_if_delayed(&self, topic: &str, queue_id: i32, count: i64, bytes: i64) {
         if topic != name::SCHEDULE_TOPIC {
             return;
         }
@@ -259,17 +262,17 @@ impl Stats {
 
     /// Removes the statistics of a topic.
     pub fn topic_deleted(&self, topic: &str) {
-        self.drop_keys(|key| key.split('@').any(|part| part == topic));
+        self.remove_keys_where(|key| key.split('@').any(|part| part == topic));
     }
 
     /// Removes the statistics of a group.
     pub fn group_deleted(&self, group: &str) {
-        self.drop_keys(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
+        self.remove_keys_where(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
     }
 
-    fn drop_keys(&self, should_remove: impl Fn(&str) -> bool) {
+    fn remove_keys_where(&self, should_remove: impl Fn(&str) -> bool) {
         let cluster_wide = [Kind::BrokerPutNums as usize, Kind::BrokerGetNums as usize];
-        for (index, table) in self.kinds.iter().enumerate() {
+        for (index, table) in self.counters_by_kind.iter().enumerate() {
             if !cluster_wide.contains(&index) {
                 table.forget(&should_remove);
             }
@@ -286,7 +289,7 @@ impl Stats {
 
     /// Takes a sample of every item.
     pub fn sample(&self, period: Period, now_ms: i64) {
-        for item in self.kinds.iter().flat_map(Table::values) {
+        for item in self.counters_by_kind.iter().flat_map(Table::values) {
             item.sample(period, now_ms);
         }
     }

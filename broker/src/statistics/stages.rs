@@ -44,7 +44,7 @@ pub struct ReadTimer {
 
 #[derive(Debug)]
 struct TimedRead {
-    last: Instant,
+    stage_started: Instant,
     /// Nanoseconds of parse, append, answer.
     stages: [u64; 3],
     current_stage: usize,
@@ -56,17 +56,18 @@ impl ReadTimer {
     pub fn begin(&mut self) {
         self.reads = self.reads.wrapping_add(1);
         self.running = self.reads.is_multiple_of(TIME_ONE_IN).then(|| TimedRead {
-            last: Instant::now(),
+            stage_started: Instant::now(),
             stages: [0; 3],
             current_stage: 0,
             messages: 0,
         });
     }
 
-    /// A stage of the read's sends ends: parse, then append, then answer.
+    /// Ends the current stage and starts the next. Call it three times: after parsing, appending, and building the
+    /// answers.
     pub fn stage(&mut self) {
         if let Some(running) = &mut self.running {
-            let nanos = lap(&mut running.last);
+            let nanos = lap(&mut running.stage_started);
             if let Some(stage) = running.stages.get_mut(running.current_stage) {
                 *stage = nanos;
             }
@@ -74,7 +75,7 @@ impl ReadTimer {
         }
     }
 
-    /// Does not count this read, because what follows is no stage of a send.
+    /// Discards the timing of this read, because it goes on with work that would distort the stage times.
     pub fn give_up(&mut self) {
         self.running = None;
     }
@@ -101,14 +102,14 @@ impl ReadTimer {
             (&sums.parse, parse),
             (&sums.append, append),
             (&sums.answer, answer),
-            (&sums.write, lap(&mut running.last)),
+            (&sums.write, lap(&mut running.stage_started)),
         ] {
             sum.fetch_add(amount, Ordering::Relaxed);
         }
     }
 }
 
-/// Nanoseconds since `last`, which becomes now.
+/// Returns the nanoseconds since `last`, and sets `last` to now.
 fn lap(last: &mut Instant) -> u64 {
     let now = Instant::now();
     let nanos = now.duration_since(*last).as_nanos();

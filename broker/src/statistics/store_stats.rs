@@ -1,4 +1,4 @@
-//! Rates and latencies of the store's writes ("puts") and reads ("gets"), for the broker's runtime stats: request 28
+//! Rates and latencies of the store's writes ("puts") and reads ("gets"), for the request `GET_BROKER_RUNTIME_INFO`
 //! (`AdminBrokerProcessor` of RocketMQ 4.9.8). Put latency has two histograms: RocketMQ's coarse buckets, and fine
 //! log-linear buckets for quantiles.
 
@@ -42,7 +42,7 @@ struct Sample {
     delivered: u64,
 }
 
-/// The rates that request 28 reports.
+/// The rates that the broker reports.
 #[derive(Debug, Clone, Copy)]
 pub enum Rate {
     /// Messages stored.
@@ -53,16 +53,16 @@ pub enum Rate {
     Missed,
     /// All gets.
     Gets,
-    /// Messages sent to consumers.
+    /// Messages delivered to consumers.
     Given,
 }
 
 #[derive(Debug)]
 struct History {
-    seconds: VecDeque<Sample>,
-    /// The current day, counted from 1970 in local time. The next two fields have the totals at the start of the day
-    /// before and of this day.
+    samples: VecDeque<Sample>,
+    /// The current day, counted from 1970 in local time.
     day: i64,
+    /// This and the next field hold the totals at `[start of yesterday, start of today]`.
     put_at_midnight: [u64; 2],
     delivered_at_midnight: [u64; 2],
     minute_began_ms: i64,
@@ -75,7 +75,7 @@ struct MinuteHistograms {
     fine: Vec<u64>,
 }
 
-/// Statistics of the store. The counters are atomics, updated once for each read from a connection.
+/// Statistics of the store. The counters are atomics, updated once for each batch of messages.
 #[derive(Debug)]
 pub struct StoreFigures {
     found: AtomicU64,
@@ -139,7 +139,7 @@ impl StoreFigures {
             coarse: Default::default(),
             fine: (0..FINE_BUCKETS).map(|_| AtomicU64::new(0)).collect(),
             history: Mutex::new(History {
-                seconds: VecDeque::with_capacity(KEPT_SECONDS),
+                samples: VecDeque::with_capacity(KEPT_SECONDS),
                 day: local_day(now_ms),
                 put_at_midnight: [0; 2],
                 delivered_at_midnight: [0; 2],
@@ -178,10 +178,10 @@ impl StoreFigures {
     pub(super) fn tick(&self, now_ms: i64, put: u64) {
         let delivered = self.delivered.load(Ordering::Relaxed);
         let mut history = self.history.lock();
-        if history.seconds.len() >= KEPT_SECONDS {
-            history.seconds.pop_front();
+        if history.samples.len() >= KEPT_SECONDS {
+            history.samples.pop_front();
         }
-        history.seconds.push_back(Sample {
+        history.samples.push_back(Sample {
             at_ms: now_ms,
             put,
             found: self.found.load(Ordering::Relaxed),
@@ -216,7 +216,7 @@ impl StoreFigures {
         };
         let history = self.history.lock();
         let windows = [10, 60, 600].map(|window| {
-            let seconds = &history.seconds;
+            let seconds = &history.samples;
             let first = seconds
                 .len()
                 .checked_sub(window + 1)
@@ -236,7 +236,7 @@ impl StoreFigures {
         totals(self.history.lock().put_at_midnight, now)
     }
 
-    /// Messages sent to consumers until the last midnights and until now.
+    /// The totals of messages delivered to consumers, at the last two midnights and now.
     pub fn given_totals(&self) -> Totals {
         let now = self.delivered.load(Ordering::Relaxed);
         totals(self.history.lock().delivered_at_midnight, now)
