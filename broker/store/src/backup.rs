@@ -30,7 +30,8 @@ pub const LEAVE_CATALOG: &str = "leave-catalog";
 pub fn catalogue(store: &Store, first: i64) -> String {
     let mut text = String::new();
     for queue in store.queues().all() {
-        // Retention raises the minimum of a queue only some time after it has deleted its messages.
+        // If all of the queue's messages lie before the backup, the queue begins at its end. Its stored minimum may not
+        // show that yet, because retention raises it only some time after deleting the messages.
         let begin = if queue.physical_end() <= first {
             queue.max_offset()
         } else {
@@ -46,7 +47,8 @@ pub fn catalogue(store: &Store, first: i64) -> String {
     text
 }
 
-/// The lines of a queue list for a log that ends at `end`. Without `with_queues`, only the deletions.
+/// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
+/// queues' start offsets only if `with_queues` is set.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),
@@ -64,12 +66,12 @@ pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
 pub struct Restoring {
     root: PathBuf,
     file_size: i64,
-    /// The first offsets of the files so far, and the last file.
-    bases: Vec<i64>,
-    last: Option<Arc<dyn DiskFile>>,
+    /// The log offsets at which the files written so far start.
+    file_bases: Vec<i64>,
+    last_file: Option<Arc<dyn DiskFile>>,
 }
 
-fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
+fn with_error_path<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
     result.map_err(|error| StoreError::io(path, "write", error))
 }
 
@@ -83,10 +85,10 @@ impl Restoring {
         let restoring = Self {
             root: root.to_owned(),
             file_size,
-            bases: Vec::new(),
-            last: None,
+            file_bases: Vec::new(),
+            last_file: None,
         };
-        with_path(
+        with_error_path(
             root,
             RealDisk.create_private_folder(&restoring.log_folder()),
         )?;
@@ -119,43 +121,45 @@ impl Restoring {
 
     /// Writes the next bytes of the log. They must not cross a file boundary.
     pub fn write(&mut self, offset: i64, bytes: &[u8]) -> Result<(), StoreError> {
-        let (base, within) = (offset - offset % self.file_size, offset % self.file_size);
+        let (base, offset_in_file) = (offset - offset % self.file_size, offset % self.file_size);
         assert!(
-            within + bytes.len() as i64 <= self.file_size,
+            offset_in_file + bytes.len() as i64 <= self.file_size,
             "a part lies in one file"
         );
         let path = self.path(base);
-        if self.bases.last() != Some(&base) {
-            with_path(
+        if self.file_bases.last() != Some(&base) {
+            with_error_path(
                 &path,
-                self.last.take().map_or(Ok(()), |file| file.sync_data()),
+                self.last_file
+                    .take()
+                    .map_or(Ok(()), |file| file.sync_data()),
             )?;
-            let file = with_path(&path, RealDisk.create(&path))?;
-            with_path(&path, file.allocate(0, self.file_size as u64))?;
-            self.bases.push(base);
-            self.last = Some(file);
+            let file = with_error_path(&path, RealDisk.create(&path))?;
+            with_error_path(&path, file.allocate(0, self.file_size as u64))?;
+            self.file_bases.push(base);
+            self.last_file = Some(file);
         }
-        with_path(
+        with_error_path(
             &path,
-            self.last
-                .as_ref()
-                .map_or(Ok(()), |file| file.write_all_at(bytes, within as u64)),
+            self.last_file.as_ref().map_or(Ok(()), |file| {
+                file.write_all_at(bytes, offset_in_file as u64)
+            }),
         )
     }
 
     /// Ends the log at `end`, and makes the store ready for a broker.
     pub fn finish(mut self, end: i64, queue_list: &str) -> Result<(), StoreError> {
-        let first = self.bases.first().copied().unwrap_or(end);
-        while let Some(base) = self.bases.pop_if(|base| *base >= end) {
-            with_path(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
+        let first = self.file_bases.first().copied().unwrap_or(end);
+        while let Some(base) = self.file_bases.pop_if(|base| *base >= end) {
+            with_error_path(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
         }
-        if let Some(&base) = self.bases.last() {
+        if let Some(&base) = self.file_bases.last() {
             let truncated = RealDisk.open(&self.path(base)).and_then(|file| {
                 file.set_len((end - base) as u64)?;
                 file.allocate(0, self.file_size as u64)?;
                 file.sync_data()
             });
-            with_path(&self.path(base), truncated)?;
+            with_error_path(&self.path(base), truncated)?;
         }
         self.write_checkpoint(first, end)?;
         replace_file(&RealDisk, &self.root.join("queues"), queue_list.as_bytes())?;
@@ -165,6 +169,6 @@ impl Restoring {
             RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
             RealDisk.sync_folder(&self.root)
         });
-        with_path(&self.root, renamed)
+        with_error_path(&self.root, renamed)
     }
 }

@@ -12,11 +12,11 @@
 //! | 48 | 8 | dispatched offset: queue entries and index of every record below it are on disk |
 //! | 56 | 24 | copy of the three times: if they differ from 0..24, RocketMQ has run since, and the extension is stale |
 //! | 80 | 4 | CRC-32 of 32..80 |
-//! | 84 | 8 | entered offset: every record below it had a queue entry once, and its queue was listed in the file `queues` |
+//! | 84 | 8 | entered offset: like the dispatched offset, but not lowered when queue entries are rewritten |
 //! | 92 | 4 | CRC-32 of 32..92; if it is wrong, the entered offset is the dispatched one |
-//! | 96 | 8 | log start: the broker has deleted no file of the log from here on |
+//! | 96 | 8 | log start: the broker has deleted no log file from here on, so a missing one is lost |
 //! | 104 | 4 | CRC-32 of 96..104; if it is wrong, the log start is unknown |
-//! | 108 | 8 | confirmed offset: the broker set (a master and its slaves) has confirmed the log below it |
+//! | 108 | 8 | confirmed offset: the log below it is committed in the broker set (a master and its slaves) |
 //! | 116 | 4 | CRC-32 of 108..116; if it is wrong, the confirmed offset is 0 |
 //! | 120 | 3976 | zeros |
 //!
@@ -51,8 +51,8 @@ pub struct CheckpointContent {
     pub flushed_offset: Option<i64>,
     /// Queue entries and index are on disk for all records below this offset.
     pub dispatched_offset: Option<i64>,
-    /// All records below this offset had entries in their queues once, though entries may have been lost since. So if
-    /// the queue of such a record is unknown, its topic was deleted.
+    /// Every record below this offset has had a queue entry at some time, and its queue was listed in the file
+    /// `queues`. If recovery finds such a record whose queue is no longer listed, its topic must have been deleted.
     pub entered_offset: Option<i64>,
 }
 
@@ -103,9 +103,9 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
-    /// Lowers the dispatched and the entered offset before a corrupt range of the log from `from` on is replaced. Its
-    /// records have never had queue entries, so a record whose queue is unknown must not be mistaken for one of a
-    /// deleted topic.
+    /// Lowers the dispatched and the entered offset to `from`, before a corrupt range of the log that begins there is
+    /// repaired. The repaired records have never had queue entries. If they stayed below the entered offset, recovery
+    /// would treat those without a queue as belonging to a deleted topic.
     pub(crate) fn mark_never_dispatched(
         &self,
         disk: &dyn Disk,
@@ -187,12 +187,13 @@ pub(crate) struct CheckpointFile {
     pub(crate) content: CheckpointContent,
     /// `None` if the log was empty, or an earlier release has written the file.
     log_start: Option<i64>,
-    /// 0 if an earlier release or another broker has written the file.
+    /// The confirmed offset. 0 if an earlier release or RocketMQ has written the file.
     pub(crate) confirmed: i64,
 }
 
 impl CheckpointFile {
-    /// A missing, short or unreadable file contains no information. The log itself is then checked.
+    /// Reads the file. If it is missing, short or unreadable, its values are unknown, and recovery must check the log
+    /// itself.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
         let path = root.join("checkpoint");
         if !disk.exists(&path) {
@@ -288,7 +289,7 @@ impl Checkpoint {
 
     /// Called after recovery, when the log ends at `end` and is on disk. Queue entries of records from
     /// `dispatched_from` on may not be on disk.
-    pub(crate) fn restart_at(&self, end: i64, dispatched_from: i64) {
+    pub(crate) fn reset_after_recovery(&self, end: i64, dispatched_from: i64) {
         self.flushed.store(end, Ordering::Release);
         self.dispatched
             .fetch_min(end.min(dispatched_from), Ordering::AcqRel);
@@ -303,7 +304,7 @@ impl Checkpoint {
     }
 
     /// Records that queues and index are on disk up to the record that ends at `offset`, stored at `store_timestamp`.
-    /// Read these values before the flush, and set them after it.
+    /// The caller must read both values before it flushes, and call this afterwards.
     pub fn set_dispatched(&self, offset: i64, store_timestamp: i64) {
         self.logics_timestamp
             .store(store_timestamp, Ordering::Release);
@@ -317,7 +318,7 @@ impl Checkpoint {
             .store(store_timestamp, Ordering::Release);
     }
 
-    /// Records that files before `offset` may be gone, and that no later one is deleted on purpose.
+    /// Records where the log begins: the broker may have deleted files before `offset`, but none after it.
     pub(crate) fn set_log_start(&self, offset: i64) {
         self.log_start.store(offset, Ordering::Release);
     }
@@ -431,14 +432,14 @@ mod tests {
         let root = Path::new("/s");
         let content = Checkpoint::load(&disk, root).unwrap();
         let checkpoint = Checkpoint::open(&disk, root, content, Arc::default()).unwrap();
-        checkpoint.restart_at(700, 100);
+        checkpoint.reset_after_recovery(700, 100);
         checkpoint.write().unwrap();
         let content = Checkpoint::load(&disk, root).unwrap();
         assert_eq!(
             (content.dispatched_offset, content.entered_offset),
             (Some(100), Some(600))
         );
-        checkpoint.restart_at(500, 100);
+        checkpoint.reset_after_recovery(500, 100);
         assert_eq!(checkpoint.content().entered_offset, Some(500));
         // As it was written before there was such an offset.
         bytes[84..96].fill(0);

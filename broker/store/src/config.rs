@@ -40,7 +40,7 @@ pub struct StoreConfig {
     pub mapped_file_size_commit_log: u64,
     /// `mappedFileSizeConsumeQueue`, bytes; rounded up to a multiple of 20 by [`StoreConfig::consume_queue_file_size`].
     pub mapped_file_size_consume_queue: u64,
-    /// `enableConsumeQueueExt`.
+    /// `enableConsumeQueueExt`: whether each consume queue has extension files, with filter data for its entries.
     pub enable_consume_queue_ext: bool,
     /// `mappedFileSizeConsumeQueueExt`, bytes.
     pub mapped_file_size_consume_queue_ext: u64,
@@ -52,35 +52,35 @@ pub struct StoreConfig {
     pub role: StoreRole,
     /// `flushIntervalCommitLog`, ms.
     pub flush_interval_commit_log_ms: u64,
-    /// `flushCommitLogTimed`: whether to flush at regular intervals. Otherwise appends can notify the flush thread
+    /// `flushCommitLogTimed`: whether to flush only at regular intervals. Otherwise an append can start a flush
     /// earlier.
     pub flush_commit_log_timed: bool,
     /// `flushCommitLogLeastPages`: if fewer 4 KiB pages are unflushed, they wait for a later flush, but no longer than
     /// `flush_commit_log_thorough_interval_ms`.
     pub flush_commit_log_least_pages: u64,
-    /// `flushCommitLogThoroughInterval`, ms: everything is flushed after this time, even if it is little. By default
-    /// this is the same as `flushIntervalCommitLog`, and not 10 s as in RocketMQ: a power cut loses no message that was
-    /// acknowledged earlier.
+    /// `flushCommitLogThoroughInterval`, ms: after this time the log is flushed, however few pages are dirty. The
+    /// default equals `flushIntervalCommitLog` (RocketMQ: 10 s), so that a power cut loses only the messages of that
+    /// last interval.
     pub flush_commit_log_thorough_interval_ms: u64,
     /// `flushIntervalConsumeQueue`, ms.
     pub flush_interval_consume_queue_ms: u64,
-    /// `flushConsumeQueueLeastPages`.
+    /// `flushConsumeQueueLeastPages`: a queue with fewer dirty pages waits for a later flush.
     pub flush_consume_queue_least_pages: u64,
-    /// `flushConsumeQueueThoroughInterval`, ms.
+    /// `flushConsumeQueueThoroughInterval`, ms: after this time all queues are flushed, however few pages are dirty.
     pub flush_consume_queue_thorough_interval_ms: u64,
     /// `syncFlushTimeout`, ms: after this time, a waiting sender is told that the flush is still running.
     pub sync_flush_timeout_ms: u64,
     /// Time limit for creating the next log file, ms. After it, messages are refused (RocketMQ: always 5000).
     pub next_file_timeout_ms: u64,
-    /// `checkCRCOnRecover`.
+    /// `checkCRCOnRecover`: whether crash recovery verifies the checksum of each message.
     pub check_crc_on_recover: bool,
-    /// `cleanResourceInterval`, ms.
+    /// `cleanResourceInterval`, ms: the interval between searches for expired files.
     pub clean_resource_interval_ms: u64,
-    /// `deleteCommitLogFilesInterval`, ms.
+    /// `deleteCommitLogFilesInterval`, ms: the pause after deleting a log file.
     pub delete_commit_log_files_interval_ms: u64,
-    /// `deleteConsumeQueueFilesInterval`, ms.
+    /// `deleteConsumeQueueFilesInterval`, ms: the pause after deleting queue files.
     pub delete_consume_queue_files_interval_ms: u64,
-    /// `deleteWhen`: local hours, split at the semicolons.
+    /// `deleteWhen`: the hours of the day, in local time, at which expired files are deleted.
     pub delete_when: Vec<u8>,
     /// `diskMaxUsedSpaceRatio`, percent: above it, expired files are deleted at any hour.
     pub disk_max_used_space_ratio: u8,
@@ -88,48 +88,50 @@ pub struct StoreConfig {
     pub disk_space_clean_forcibly_ratio: u8,
     /// `rocketmq.broker.diskSpaceWarningLevelRatio`, percent: above it, messages are refused.
     pub disk_space_warning_level_ratio: u8,
-    /// `fileReservedTime`, hours.
+    /// `fileReservedTime`: the retention time, hours.
     pub file_reserved_time_hours: u64,
-    /// `cleanFileForciblyEnable`.
+    /// `cleanFileForciblyEnable`: whether unexpired files may be deleted when the disk is nearly full.
     pub clean_file_forcibly_enable: bool,
-    /// `maxTransferBytesOnMessageInMemory`.
+    /// `maxTransferBytesOnMessageInMemory`: the byte limit of one pull of recent messages.
     pub max_transfer_bytes_on_message_in_memory: usize,
-    /// `maxTransferCountOnMessageInMemory`.
+    /// `maxTransferCountOnMessageInMemory`: the message limit of one pull of recent messages.
     pub max_transfer_count_on_message_in_memory: usize,
-    /// `maxTransferBytesOnMessageInDisk`.
+    /// `maxTransferBytesOnMessageInDisk`: the byte limit of one pull of old messages.
     pub max_transfer_bytes_on_message_in_disk: usize,
-    /// `maxTransferCountOnMessageInDisk`.
+    /// `maxTransferCountOnMessageInDisk`: the message limit of one pull of old messages.
     pub max_transfer_count_on_message_in_disk: usize,
-    /// `accessMessageInMemoryMaxRatio`, percent of the machine's memory.
+    /// `accessMessageInMemoryMaxRatio`: the size of the log's tail whose messages count as recent, in percent of the
+    /// machine's memory.
     pub access_message_in_memory_max_ratio: u8,
-    /// `messageIndexEnable`.
+    /// `messageIndexEnable`: whether to keep the index for queries by key.
     pub message_index_enable: bool,
-    /// `messageIndexSafe`.
+    /// `messageIndexSafe`: whether crash recovery also rereads the log from the index's last flush, so that no key is
+    /// missing.
     pub message_index_safe: bool,
-    /// `maxHashSlotNum`.
+    /// `maxHashSlotNum`: hash slots per index file.
     pub max_hash_slot_num: u32,
-    /// `maxIndexNum`.
+    /// `maxIndexNum`: entries per index file.
     pub max_index_num: u32,
     /// `maxMsgsNumBatch`: maximum number of results of a query by key.
     pub max_msgs_num_batch: usize,
     /// `defaultQueryMaxNum`: maximum number of results of a query by unique key.
     pub default_query_max_num: usize,
-    /// `messageDelayLevel`.
+    /// `messageDelayLevel`: the delays of the levels 1, 2, …, separated by spaces.
     pub message_delay_level: String,
-    /// `offsetCheckInSlave`.
+    /// `offsetCheckInSlave`: whether a slave corrects a consumer's out-of-range offset, as a master does.
     pub offset_check_in_slave: bool,
-    /// `enableMultiDispatch`.
+    /// `enableMultiDispatch`. No effect: RocketMQ's light message queues (LMQ) are not supported.
     pub enable_multi_dispatch: bool,
-    /// `enableLmq`.
+    /// `enableLmq`. No effect.
     pub enable_lmq: bool,
-    /// `maxLmqConsumeQueueNum`.
+    /// `maxLmqConsumeQueueNum`. No effect.
     pub max_lmq_consume_queue_num: usize,
     /// Messages within this distance from the end of the log are read from the mapped memory. Older ones are read from
     /// the file, and the process releases their pages (the system may keep them in its page cache).
     pub hot_window_bytes: u64,
-    /// Number of bytes prepared after the end of the log while the load is low.
+    /// How many bytes beyond the log's end have their pages populated in advance of appends, while the load is low.
     pub populate_idle_bytes: u64,
-    /// Number of bytes prepared after the end of the log under load.
+    /// Like `populate_idle_bytes`, under load.
     pub populate_load_bytes: u64,
 }
 

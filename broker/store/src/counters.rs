@@ -1,4 +1,6 @@
-//! Counters of the store. They can be read at any time.
+//! Atomic counters of the message store's activity, for metrics. Each doc comment starts with the component that
+//! counts: appending to the commit log, the preallocator that prepares log files, flushing, dispatch to the consume
+//! queues, the key index, or the scrub (a background integrity check).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -29,13 +31,13 @@ counters! {
         appended_bytes,
         /// Append: messages refused.
         refused_messages,
-        /// Append: number of times the lock was taken.
+        /// Append: number of times the append lock was taken.
         append_holds,
-        /// Append: nanoseconds for which the lock was held (only when timed, one in 64).
+        /// Append: total nanoseconds for which the lock was held, in a sample of one acquisition in 64.
         append_hold_nanos,
-        /// Append: number of times this was timed.
+        /// Append: number of acquisitions in that sample.
         append_holds_timed,
-        /// Append: number of times it had to wait for pages or the next file.
+        /// Append: number of times an append had to wait for the preallocator.
         room_waits,
         /// Append: files started.
         rolls,
@@ -67,7 +69,7 @@ counters! {
         dispatched_messages,
         /// Dispatch: batches of records.
         dispatch_batches,
-        /// Dispatch: nanoseconds spent on batches, including the notification of held pulls.
+        /// Dispatch: nanoseconds spent on batches, including the notification of long polls.
         dispatch_nanos,
         /// Index: records read.
         indexed_records,
@@ -78,18 +80,19 @@ pub(crate) mod checks {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     counters! {
-        /// What the checks of log, queues and index have done since the store was opened. These are no fields of `Counters`, because
-        /// programs may construct that type.
+        /// What the integrity checks of log, queues and index have done since the store was opened. They are separate
+        /// from `Counters`, because adding fields to that public type would break programs that construct it.
         CheckCounters {
             /// Queue entries that disagreed with the log and were corrected.
             corrected_entries,
-            /// Damaged queues that the start has built again. A wrong sum in the list of queues counts as one.
+            /// Corrupt consume queues that were rebuilt at startup. A checksum mismatch in the file that lists the
+            /// queues counts as one queue.
             rebuilt_queues,
-            /// Scrub: times that a damaged index was built again.
+            /// Scrub: number of times a corrupt key index was rebuilt.
             index_rebuilds,
             /// Scrub: bytes of the log checked.
             scrubbed_bytes,
-            /// Scrub: times that it has reached the end of the log.
+            /// Scrub: completed passes over the log.
             scrub_passes,
         }
     }

@@ -52,7 +52,8 @@ pub struct DispatchRecord<'a> {
     pub tags_code: i64,
     /// When the broker stored it, ms.
     pub store_timestamp: i64,
-    /// Number of its entry in the queue; 0 for prepared and rollback records, which have none.
+    /// The record's offset in its consume queue; 0 for prepared and rolled-back transactional records, which have no
+    /// entry.
     pub queue_offset: QueueOffset,
     /// Value of `KEYS`: index keys separated by single spaces; empty if there is none.
     pub keys: &'a str,
@@ -60,18 +61,18 @@ pub struct DispatchRecord<'a> {
     pub uniq_key: Option<&'a str>,
     /// `sysFlag`. Its transaction bits decide whether the record gets queue and index entries.
     pub sys_flag: i32,
-    /// Physical offset of the half message this record commits or rolls back, else 0.
+    /// Commit log offset of the prepared (half) message that this record commits or rolls back, else 0.
     pub prepared_transaction_offset: i64,
     /// Properties as stored.
     pub properties: &'a [u8],
-    /// Whether body or properties are damaged. Such a record keeps its number in the queue (as a filler entry), so that
-    /// later offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and `properties` are
-    /// empty.
+    /// Whether the body or the properties are corrupt. Such a record gets a placeholder entry in its queue, so that
+    /// later queue offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and
+    /// `properties` are empty.
     pub damaged: bool,
 }
 
 impl<'a> DispatchRecord<'a> {
-    /// Reads a whole record.
+    /// Extracts the fields of an intact record.
     #[must_use]
     pub fn of(record: &'a RecordRef<'_>, delay_levels: &DelayLevels) -> Self {
         let properties = record.properties();
@@ -87,11 +88,12 @@ impl<'a> DispatchRecord<'a> {
             uniq_key: text(extracted.uniq_key),
             properties: properties.as_bytes(),
             damaged: false,
+            // The header fields are read in the same way for intact and corrupt records.
             ..Self::damaged(record)
         }
     }
 
-    /// Reads the head of a record whose body or properties are damaged.
+    /// Extracts only the header fields, for a record whose body or properties are corrupt.
     #[must_use]
     pub fn damaged(record: &'a RecordRef<'_>) -> Self {
         Self {
@@ -124,9 +126,12 @@ impl<'a> DispatchRecord<'a> {
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)
     }
 
-    /// Whether `tags_code` is valid in this record's queue entry. For a delayed message the code is its delivery time.
-    /// The files do not show which `messageDelayLevel` applied when the entry was written, so any delay of whole
-    /// seconds is accepted. For a timed message a tag hash is accepted too, because RocketMQ writes that.
+    /// Whether `tags_code`, read from an existing queue entry, is valid for this record. Besides an exact match, two
+    /// cases are accepted:
+    ///
+    /// - In the timer topic, any 32-bit value, because RocketMQ writes a tag hash there.
+    /// - In the schedule topic (delay levels), any delivery time that is whole seconds after the store time, because
+    ///   `messageDelayLevel` may have changed since the entry was written.
     pub(crate) fn accepts_tags_code(&self, tags_code: i64) -> bool {
         let delay = tags_code.checked_sub(self.store_timestamp);
         tags_code == self.tags_code
@@ -134,7 +139,7 @@ impl<'a> DispatchRecord<'a> {
             || (self.topic == SCHEDULE_TOPIC && delay.is_some_and(|ms| ms >= 0 && ms % 1_000 == 0))
     }
 
-    /// Whether the index holds the keys of the record. It holds none of damaged and rolled-back records.
+    /// Whether the record's keys belong in the key index. Corrupt and rolled-back records are not indexed.
     pub(crate) fn is_indexed(&self) -> bool {
         !self.damaged && transaction(self.sys_flag) != TRANSACTION_ROLLBACK
     }

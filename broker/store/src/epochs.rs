@@ -5,8 +5,9 @@
 //! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
 //! where the logs are equal ([`common_point`]).
 //!
-//! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. A promotion starts a new generation, whose
-//! number is the promotion's time in ms. So its epochs exceed those of an old master, which adds only 1 at each start.
+//! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. A *promotion* (an operator makes a slave
+//! master) starts a new generation, whose number is the promotion's time in ms. A restart of a master adds only 1, so
+//! the old master's epochs never catch up with those of the promoted slave.
 //!
 //! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
@@ -64,8 +65,8 @@ pub struct Epoch {
 pub enum Beginning {
     /// A master has started, and was the master before.
     Start,
-    /// A slave was elected master at this time, ms since 1970. The time orders elections of brokers that do not know of each
-    /// other.
+    /// An operator promoted a slave to master at this time, ms since 1970. The time orders the promotions of brokers
+    /// that do not know of each other.
     Promotion(i64),
     /// The name servers elected this broker in the epoch with this number.
     Elected(i64),
@@ -96,10 +97,10 @@ pub struct EpochsContent {
     pub in_sync: Vec<Member>,
     /// The next startup truncates the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
-    /// The high watermark. Consumers have read the log at most up to this offset, although recovery has added later
-    /// messages to the queues.
+    /// The high watermark: consumers have read the log at most up to this offset, because the slaves lacked the rest.
+    /// It is saved because recovery adds the later messages to the consume queues too.
     pub shown: Option<PhysicalOffset>,
-    boot: String,
+    boot_id: String,
 }
 
 impl EpochsContent {
@@ -191,7 +192,7 @@ impl EpochsContent {
             let mut number = || fields.next()?.parse::<i64>().ok();
             match keyword {
                 "store" => content.store_id = u128::from_str_radix(fields.next()?, 16).ok()?,
-                "boot" => content.boot = fields.next()?.into(),
+                "boot" => content.boot_id = fields.next()?.into(),
                 "seen" => content.newest_seen = number()?,
                 "lost" => content.intact = false,
                 "epoch" => content.epochs.push(Epoch {
@@ -214,7 +215,7 @@ impl EpochsContent {
     fn to_text(&self) -> String {
         let mut text = format!(
             "store\t{:032x}\nboot\t{}\nseen\t{}\n",
-            self.store_id, self.boot, self.newest_seen
+            self.store_id, self.boot_id, self.newest_seen
         );
         let mut line = |line: std::fmt::Arguments<'_>| {
             // Writing to a string cannot fail.
@@ -253,7 +254,7 @@ impl EpochsContent {
             in_sync: Vec::new(),
             cut: None,
             shown: None,
-            boot: String::new(),
+            boot_id: String::new(),
         }
     }
 }
@@ -269,9 +270,10 @@ pub(crate) struct Epochs {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// The `boot` line of this start.
-    boot: String,
+    boot_id: String,
     content: Mutex<Option<EpochsContent>>,
-    /// Held during a change. Readers do not wait for the disk, or a slow one would silence the broker's heartbeats.
+    /// Serializes updates. It is separate from `content`, so that readers never wait for the disk: a slow disk would
+    /// otherwise stall the broker's heartbeats.
     writing: Mutex<()>,
 }
 
@@ -286,7 +288,7 @@ impl Epochs {
         checkpoint: &CheckpointContent,
     ) -> Result<Self, StoreError> {
         let path = root.join("epochs");
-        let boot = match sync_flush {
+        let boot_id = match sync_flush {
             true => SYNCED.into(),
             false => disk.boot_id(),
         };
@@ -299,7 +301,7 @@ impl Epochs {
             })?);
         }
         let epochs = Self {
-            boot,
+            boot_id,
             path,
             disk: Arc::clone(disk),
             content: Mutex::new(content),
@@ -319,15 +321,16 @@ impl Epochs {
             return Ok(());
         };
         // Without a reboot the page cache has survived, so even unflushed messages are still there.
-        let same_boot = !before.boot.is_empty() && before.boot == self.disk.boot_id();
-        let kept_all = clean || same_boot || before.boot == SYNCED;
-        // Another broker, which does not know epochs, has used the store since: it wrote a checkpoint without this field.
+        let same_boot = !before.boot_id.is_empty() && before.boot_id == self.disk.boot_id();
+        let kept_all_messages = clean || same_boot || before.boot_id == SYNCED;
+        // A checkpoint without a flushed offset means that RocketMQ has run on the store since. It does not maintain
+        // this file, so the epochs are no longer valid.
         let used_by_rocketmq = checkpoint.flushed_offset.is_none();
-        if kept_all && !used_by_rocketmq && before.boot == self.boot {
+        if kept_all_messages && !used_by_rocketmq && before.boot_id == self.boot_id {
             return Ok(());
         }
         self.update(|content| {
-            content.intact &= kept_all && !used_by_rocketmq;
+            content.intact &= kept_all_messages && !used_by_rocketmq;
             if used_by_rocketmq {
                 content.epochs.clear();
                 content.cut = None;
@@ -365,10 +368,11 @@ impl Epochs {
             EpochsContent::new((u128::from(random()) << 64) | u128::from(random()))
         });
         change(&mut new);
-        new.boot.clone_from(&self.boot);
+        new.boot_id.clone_from(&self.boot_id);
         let text = new.to_text();
         replace_file(&*self.disk, &self.path, text.as_bytes())?;
-        // On a full disk a slave must still follow a new master, whose next snapshot lets it delete old log files.
+        // Reserve disk space for the next update. Even with a full disk, a slave must be able to record a new master's
+        // epoch: it can delete old log files only after it has replicated that master's next metadata snapshot.
         reserve_room(&*self.disk, &self.path, text.len() + RESERVED_GROWTH_BYTES);
         *self.content.lock() = Some(new);
         Ok(())

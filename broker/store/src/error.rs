@@ -1,4 +1,5 @@
-//! Errors of the store: why it did not open, and why a message was refused.
+//! Errors of the store: failures of the store as a whole (`StoreError`), the reason for which it refuses all writes
+//! (`Refusal`), and why a message (`AppendError`) or replicated data (`ReplicaError`) was not appended.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,7 @@ use std::sync::Arc;
 
 use crate::offset::PhysicalOffset;
 
-/// An error of the whole store. Each names the file and the operation.
+/// An error of the whole store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The operating system reported an error.
@@ -31,7 +32,7 @@ pub enum StoreError {
     /// An invalid setting.
     #[error("{key}={value}: {reason}")]
     Config {
-        /// RocketMQ key.
+        /// The configuration key.
         key: &'static str,
         /// Its value.
         value: String,
@@ -109,7 +110,8 @@ pub struct Refusal {
     pub until_restart: bool,
 }
 
-/// Why a message was not appended. The log contains nothing of it.
+/// Why a message was not appended. The log contains nothing of it. Each variant's description begins with RocketMQ's
+/// name for that status.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// MESSAGE_ILLEGAL: the body is longer than `maxMessageSize`.
@@ -151,7 +153,7 @@ pub enum AppendError {
     /// MESSAGE_ILLEGAL: another message of the same batch was refused, so this one is too.
     #[error("another message of the batch was refused")]
     BatchRefused,
-    /// SERVICE_NOT_AVAILABLE: see the refusal.
+    /// SERVICE_NOT_AVAILABLE: the store refuses all sends, for the enclosed reason.
     #[error("sends are refused: {0}")]
     Refused(Arc<Refusal>),
     /// CREATE_MAPEDFILE_FAILED: the next commit-log file could not be made in time.
@@ -165,7 +167,7 @@ pub enum AppendError {
 /// Why a slave did not append data of its master's log. The local log is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
-    /// The log ends at another offset.
+    /// The data does not begin where the local log ends.
     #[error("bytes of offset {at} were offered, but the commit log goes on at {end}")]
     WrongPlace {
         /// Where the bytes belong.
@@ -173,13 +175,13 @@ pub enum ReplicaError {
         /// The end of the log. For an empty log, the start of the file that would contain the first byte.
         end: PhysicalOffset,
     },
-    /// The last record or end mark is incomplete.
+    /// The data ends inside a record, or inside the marker that ends a log file.
     #[error("the record at offset {at} is cut short")]
     CutShort {
         /// The record's log offset.
         at: PhysicalOffset,
     },
-    /// A record with a correct head but a damaged body or damaged properties.
+    /// A record with a valid header but a corrupt body or corrupt properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
         /// The record's log offset.

@@ -1,13 +1,13 @@
 //! Syncs the commit log to disk (`CommitLog` of RocketMQ 4.9.8): periodically in the background, or for senders that
 //! wait. One sync serves many senders.
 //!
-//! *Failures.* A failed sync is never repeated, because the kernel may have marked the lost pages as clean. All
-//! waiting senders get the error, the store refuses messages until it is restarted, and `flushed` keeps its value.
+//! *Failures.* A failed sync is never repeated, because the kernel may have marked the lost pages as clean. All waiting
+//! senders get the error, the store refuses messages until it is restarted, and the flushed offset does not advance.
 //!
-//! *Group commit.* Senders that get their answers together tend to send again together. So after a sync, the thread
-//! waits until as many are waiting as it has just answered, but for at most half the time of a sync. Otherwise every
-//! second sync would serve only the quickest ones, and the others would wait for two. If only one sender was waiting,
-//! or there was no sync just before, the thread does not wait.
+//! *Group commit.* Senders that get their answers together tend to send again together. If the next sync started with
+//! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
+//! thread waits until N are waiting again, but for at most half the duration of a sync. A lone sender is never delayed,
+//! nor is a sender that arrives at an idle store.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
 //! hangs.
@@ -33,13 +33,13 @@ use crate::signal::Signal;
 
 /// The unit of `flushCommitLogLeastPages`.
 const PAGE: i64 = 4096;
-/// The checkpoint is written if it is older than this.
+/// Minimum time between writes of the checkpoint, the file that tells recovery how far the log was flushed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The thread waits for more senders for at most this fraction of the time of a sync.
+/// The wait for a group commit is at most the duration of the last sync divided by this.
 const GROUP_WAIT_DIVISOR: u32 = 2;
-/// For this long the thread waits without sleeping, because waking it would take as long. Then it sleeps, so that the
-/// senders can use the processor.
+/// The flush thread spins for this first part of the wait, because being woken would take as long. Then it sleeps, so
+/// that the senders can use the processor.
 const GROUP_SPIN_TIME: Duration = Duration::from_micros(50);
 /// The thread waits for more senders for at most this long.
 const MAX_GROUP_WAIT: Duration = Duration::from_micros(500);
@@ -78,7 +78,7 @@ struct WaitQueue {
     /// In the order of their deadlines.
     waiting: VecDeque<FlushRequest>,
     /// Whether the deadline thread sleeps without a timeout, so that a new request has to wake it.
-    deadlines_asleep: bool,
+    is_deadline_thread_parked: bool,
     stop: bool,
 }
 
@@ -102,7 +102,7 @@ struct FlushStats {
 #[derive(Clone, Copy)]
 struct Settings {
     /// `flushCommitLogTimed`: flush only periodically, instead of as soon as `min_bytes` are unflushed.
-    timed: bool,
+    is_periodic_only: bool,
     interval: Duration,
     max_flush_delay: Duration,
     min_bytes: i64,
@@ -112,7 +112,7 @@ struct Settings {
 impl Settings {
     fn of(config: &StoreConfig) -> Self {
         Self {
-            timed: config.flush_commit_log_timed,
+            is_periodic_only: config.flush_commit_log_timed,
             interval: Duration::from_millis(config.flush_interval_commit_log_ms.max(1)),
             max_flush_delay: Duration::from_millis(config.flush_commit_log_thorough_interval_ms),
             min_bytes: i64::try_from(config.flush_commit_log_least_pages)
@@ -124,22 +124,24 @@ impl Settings {
 
     /// Time between two checks of the log. Bytes that are appended just after a flush must be on disk one interval
     /// later. The next flush takes about as long as the last one, so its time is subtracted.
-    fn period(&self, sync_time: Duration) -> Duration {
+    fn check_period(&self, sync_time: Duration) -> Duration {
         // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
     }
 
     /// Whether to flush although no sender waits: there are enough bytes, or the next check would be too late.
     fn is_due(&self, unflushed: i64, since_last: Duration) -> bool {
-        let in_time = || since_last.saturating_add(self.interval) < self.max_flush_delay;
-        unflushed > 0 && (unflushed >= self.min_bytes || !in_time())
+        let can_wait_for_next_check =
+            || since_last.saturating_add(self.interval) < self.max_flush_delay;
+        unflushed > 0 && (unflushed >= self.min_bytes || !can_wait_for_next_check())
     }
 }
 
 /// Flushes the log of one store.
 pub(crate) struct Flusher {
     log: Arc<CommitLog>,
-    gate: Arc<Gate>,
+    /// Records a failed sync, and from then on makes the store refuse writes.
+    write_gate: Arc<Gate>,
     checkpoint: Arc<Checkpoint>,
     is_sync_flush: bool,
     settings: RwLock<Settings>,
@@ -152,8 +154,8 @@ pub(crate) struct Flusher {
     group_target: AtomicUsize,
     group_complete: Signal,
     stop: AtomicBool,
-    /// Notifies the thread for time limits of a new first deadline, or of the stop.
-    deadlines: Condvar,
+    /// Wakes the deadline thread when the earliest deadline or the settings change, or the flusher stops.
+    deadline_wakeup: Condvar,
     /// Only one flush runs at a time.
     flushing: Mutex<FlushScratch>,
 }
@@ -170,13 +172,13 @@ impl fmt::Debug for Flusher {
 impl Flusher {
     pub(crate) fn new(
         log: Arc<CommitLog>,
-        gate: Arc<Gate>,
+        write_gate: Arc<Gate>,
         checkpoint: Arc<Checkpoint>,
         config: &StoreConfig,
     ) -> Self {
         Self {
             log,
-            gate,
+            write_gate,
             checkpoint,
             is_sync_flush: config.flush_disk_type == FlushDiskType::SyncFlush,
             settings: RwLock::new(Settings::of(config)),
@@ -186,7 +188,7 @@ impl Flusher {
             group_target: AtomicUsize::new(usize::MAX),
             group_complete: Signal::default(),
             stop: AtomicBool::new(false),
-            deadlines: Condvar::new(),
+            deadline_wakeup: Condvar::new(),
             flushing: Mutex::default(),
         }
     }
@@ -200,12 +202,12 @@ impl Flusher {
         let settings = Settings::of(config);
         *self.settings.write() = settings;
         self.log
-            .set_flush_on_append(self.is_sync_flush || !settings.timed);
+            .set_flush_on_append(self.is_sync_flush || !settings.is_periodic_only);
         self.settings_version.fetch_add(1, Ordering::AcqRel);
         self.log.flush_requested().notify();
         // Under the lock, so that the thread cannot start to sleep with the old settings.
         let _queue = self.queue.lock();
-        self.deadlines.notify_all();
+        self.deadline_wakeup.notify_all();
     }
 
     /// Starts the threads.
@@ -230,14 +232,14 @@ impl Flusher {
         self.stop.store(true, Ordering::Release);
         self.log.flush_requested().notify();
         self.group_complete.notify();
-        self.deadlines.notify_all();
+        self.deadline_wakeup.notify_all();
     }
 
     /// Answers senders that still wait: with the failure, or as timed out.
     pub(crate) fn abandon(&self) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
         let outcome = self
-            .gate
+            .write_gate
             .failure()
             .map_or(FlushOutcome::TimedOut, FlushOutcome::Failed);
         waiting
@@ -252,7 +254,7 @@ impl Flusher {
         let known = if self.log.flushed_offset() >= end {
             Some(FlushOutcome::Flushed)
         } else {
-            self.gate.failure().map(FlushOutcome::Failed)
+            self.write_gate.failure().map(FlushOutcome::Failed)
         };
         if let Some(outcome) = known {
             drop(queue);
@@ -275,18 +277,18 @@ impl Flusher {
         self.waiter_count.store(count, Ordering::Release);
         let overtakes_earliest_deadline = index == 0 && count > 1;
         let wake_deadline_thread =
-            std::mem::take(&mut queue.deadlines_asleep) || overtakes_earliest_deadline;
+            std::mem::take(&mut queue.is_deadline_thread_parked) || overtakes_earliest_deadline;
         drop(queue);
         self.log.flush_requested().notify();
         if count >= self.group_target.load(Ordering::Acquire) {
             self.group_complete.notify();
         }
         if wake_deadline_thread {
-            self.deadlines.notify_one();
+            self.deadline_wakeup.notify_one();
         }
     }
 
-    /// Syncs everything that is published, on the caller's thread.
+    /// Syncs everything that has been appended to the log, on the caller's thread.
     ///
     /// # Errors
     /// If the sync fails. All waiting senders get the same error, and the store refuses messages from then on.
@@ -296,8 +298,8 @@ impl Flusher {
 
     fn flush_and_answer(&self) -> Result<FlushStats, Arc<Refusal>> {
         let mut scratch = self.flushing.lock();
-        let flushed = self.flush_published();
-        let answered = self.answer(flushed.as_ref().err(), &mut scratch);
+        let flushed = self.sync_appended();
+        let answered = self.answer_waiters(flushed.as_ref().err(), &mut scratch);
         flushed.map(|sync_time| FlushStats {
             answered,
             sync_time,
@@ -307,7 +309,7 @@ impl Flusher {
     /// Flushes, and reports the sync to the monitor that detects a hung disk. The monitor also sees a hung sync of
     /// another thread, because this flush waits for it.
     fn flush_monitored(&self) -> FlushStats {
-        let bytes = u64::try_from(self.unflushed()).unwrap_or(0);
+        let bytes = u64::try_from(self.unflushed_bytes()).unwrap_or(0);
         let sync = self.log.syncs.start(time_since_boot(), bytes);
         let stats = self.flush_and_answer().unwrap_or_default();
         match stats.sync_time {
@@ -326,9 +328,9 @@ impl Flusher {
     }
 
     /// Returns how long the sync took, or `None` if everything was on disk already.
-    fn flush_published(&self) -> Result<Option<Duration>, Arc<Refusal>> {
+    fn sync_appended(&self) -> Result<Option<Duration>, Arc<Refusal>> {
         // After a failure, another sync could report success although bytes were lost.
-        if let Some(failure) = self.gate.failure() {
+        if let Some(failure) = self.write_gate.failure() {
             return Err(failure);
         }
         let store_timestamp = self.log.last_store_timestamp();
@@ -353,18 +355,21 @@ impl Flusher {
 
     fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
         for file in self.log.files_in(from, to) {
-            // Remap the pages as read-only in one step, which is cheaper than letting the sync do it page by page.
+            // The kernel write-protects each dirty mapped page that it syncs. Remapping the whole range at once is
+            // cheaper.
             file.map_for_reading(from, to);
             if let Err(error) = file.sync_range(from, to) {
                 add(&self.log.counters.flush_failures, 1);
-                return Err(self.gate.fail(&file.path, format!("sync failed: {error}")));
+                return Err(self
+                    .write_gate
+                    .fail(&file.path, format!("sync failed: {error}")));
             }
         }
         Ok(())
     }
 
     /// Answers the senders whose messages are on disk, or all of them after a failure. Returns how many.
-    fn answer(&self, failure: Option<&Arc<Refusal>>, scratch: &mut FlushScratch) -> usize {
+    fn answer_waiters(&self, failure: Option<&Arc<Refusal>>, scratch: &mut FlushScratch) -> usize {
         let end = self.log.flushed_offset().get();
         {
             let mut queue = self.queue.lock();
@@ -401,7 +406,7 @@ impl Flusher {
             self.wait_for_group(answered, sync_time);
             answered = 0;
             let settings_version = self.settings_version.load(Ordering::Acquire);
-            let period = self.settings().period(sync_time);
+            let period = self.settings().check_period(sync_time);
             let left = period.saturating_sub(last_check.elapsed());
             self.log.flush_requested().wait(left, || {
                 self.should_flush_now()
@@ -411,7 +416,7 @@ impl Flusher {
             if self.stop.load(Ordering::Acquire) {
                 return;
             }
-            let due = || (self.settings()).is_due(self.unflushed(), last_flush.elapsed());
+            let due = || (self.settings()).is_due(self.unflushed_bytes(), last_flush.elapsed());
             if self.should_flush_now() || due() {
                 last_flush = last_check;
                 answered = self.flush_monitored().answered;
@@ -419,7 +424,8 @@ impl Flusher {
             }
             if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
                 last_checkpoint = Instant::now();
-                // Register the write with the monitor that detects a hung disk, because no flush runs meanwhile.
+                // A hung checkpoint write would block all flushes on this thread, so the monitor that detects a hung
+                // disk must see it too.
                 let sync = self.log.syncs.start(time_since_boot(), 0);
                 if let Err(error) = self.checkpoint.write_if_changed() {
                     tracing::warn!(%error, "the checkpoint could not be written");
@@ -451,21 +457,22 @@ impl Flusher {
         self.group_target.store(usize::MAX, Ordering::Release);
     }
 
-    /// Whether to flush now: a sender waits, or the settings allow no unflushed bytes.
+    /// Whether the flush thread must act before its next periodic check: it is stopping, a sender waits, or there are
+    /// more unflushed bytes than the settings allow.
     fn should_flush_now(&self) -> bool {
-        let failed = self.gate.failure().is_some();
+        let failed = self.write_gate.failure().is_some();
         let settings = self.settings();
-        let at_once = || match (self.is_sync_flush, settings.timed) {
-            (true, _) => self.unflushed() > 0,
+        let too_much_unflushed = || match (self.is_sync_flush, settings.is_periodic_only) {
+            (true, _) => self.unflushed_bytes() > 0,
             (false, true) => false,
-            (false, false) => self.unflushed() >= settings.min_bytes.max(1),
+            (false, false) => self.unflushed_bytes() >= settings.min_bytes.max(1),
         };
         self.stop.load(Ordering::Acquire)
             || self.waiter_count.load(Ordering::Acquire) > 0
-            || (!failed && at_once())
+            || (!failed && too_much_unflushed())
     }
 
-    fn unflushed(&self) -> i64 {
+    fn unflushed_bytes(&self) -> i64 {
         self.log.max_offset().get() - self.log.flushed_offset().get()
     }
 
@@ -490,19 +497,19 @@ impl Flusher {
             }
             match queue.waiting.front().map(|waiting| waiting.deadline) {
                 Some(deadline) => {
-                    self.deadlines.wait_until(&mut queue, deadline);
+                    self.deadline_wakeup.wait_until(&mut queue, deadline);
                 }
                 // Nobody waits. Sleep for one timeout: a sender that arrives meanwhile has a later deadline, so it need
                 // not wake this thread. If nobody waits then either, sleep until the next sender arrives.
                 None => {
                     let timed_out = self
-                        .deadlines
+                        .deadline_wakeup
                         .wait_for(&mut queue, self.settings().timeout)
                         .timed_out();
                     if timed_out && queue.waiting.is_empty() && !queue.stop {
-                        queue.deadlines_asleep = true;
-                        self.deadlines.wait(&mut queue);
-                        queue.deadlines_asleep = false;
+                        queue.is_deadline_thread_parked = true;
+                        self.deadline_wakeup.wait(&mut queue);
+                        queue.is_deadline_thread_parked = false;
                     }
                 }
             }
@@ -529,10 +536,10 @@ mod tests {
         assert!(!settings.is_due(0, 3600 * 1000 * MS));
         for sync_time in [0, 5, 40, 100, 200].map(|ms| ms * MS) {
             // Bytes that are appended when one flush starts are on disk when the next one ends.
-            let latest = settings.period(sync_time) + sync_time;
+            let latest = settings.check_period(sync_time) + sync_time;
             assert!(latest <= 500 * MS, "{sync_time:?} {latest:?}");
         }
-        assert_eq!(settings.period(3600 * 1000 * MS), 250 * MS);
+        assert_eq!(settings.check_period(3600 * 1000 * MS), 250 * MS);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Admission control for appends: says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ
 //! 4.9.8). The *gate* is open while the store accepts messages, and *shut* while it refuses them for any reason.
-//! `closed` is one such reason: the store itself was closed.
+//! *Closed* is narrower than shut: it means that the store has been stopped. *Dispatch* is the step that adds appended
+//! messages to their consume queues.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use parking_lot::RwLock;
 
 use crate::error::{AppendError, Refusal};
 
-/// Open, or shut for one or more reasons. While it is open, a check is a single load.
+/// Holds the current reasons for refusing messages. While there is none, a check costs one atomic load.
 #[derive(Debug, Default)]
 pub struct Gate {
     is_refusing: AtomicBool,
@@ -19,12 +20,12 @@ pub struct Gate {
 
 #[derive(Debug, Default)]
 struct Reasons {
-    closed: bool,
+    is_store_closed: bool,
     slave: Option<Arc<Refusal>>,
     too_few_replicas: Option<Arc<Refusal>>,
-    failure: Option<Arc<Refusal>>,
+    fatal_failure: Option<Arc<Refusal>>,
     disk_full: Option<Arc<Refusal>>,
-    dispatch: Option<Arc<Refusal>>,
+    dispatch_failure: Option<Arc<Refusal>>,
     disk_hung: Option<Arc<Refusal>>,
 }
 
@@ -42,21 +43,22 @@ pub enum Shut {
 }
 
 impl Reasons {
-    fn first_with_kind(&self) -> Option<(Shut, &Arc<Refusal>)> {
+    fn highest_priority_with_kind(&self) -> Option<(Shut, &Arc<Refusal>)> {
         let all = [
-            (Shut::Failure, &self.failure),
+            (Shut::Failure, &self.fatal_failure),
             (Shut::Slave, &self.slave),
             (Shut::FewCopies, &self.too_few_replicas),
             (Shut::Failure, &self.disk_hung),
             (Shut::DiskFull, &self.disk_full),
-            (Shut::Failure, &self.dispatch),
+            (Shut::Failure, &self.dispatch_failure),
         ];
         all.into_iter()
             .find_map(|(kind, refusal)| Some((kind, refusal.as_ref()?)))
     }
 
-    fn first(&self) -> Option<&Arc<Refusal>> {
-        self.first_with_kind().map(|(_, refusal)| refusal)
+    fn highest_priority(&self) -> Option<&Arc<Refusal>> {
+        self.highest_priority_with_kind()
+            .map(|(_, refusal)| refusal)
     }
 }
 
@@ -70,11 +72,11 @@ impl Gate {
             until_restart: true,
         };
         let mut reasons = self.reasons.write();
-        let kept = Arc::clone(reasons.failure.get_or_insert_with(|| {
+        let kept = Arc::clone(reasons.fatal_failure.get_or_insert_with(|| {
             tracing::error!(%refusal, "the store refuses messages until it is restarted");
             Arc::new(refusal)
         }));
-        self.update(&reasons);
+        self.refresh_is_refusing(&reasons);
         kept
     }
 
@@ -82,68 +84,69 @@ impl Gate {
     pub fn set_disk_full(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.disk_full = refusal.map(Arc::new);
-        self.update(&reasons);
+        self.refresh_is_refusing(&reasons);
     }
 
     /// Shuts the gate while the disk does not answer. `None` opens it again.
     pub(crate) fn set_disk_hung(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.disk_hung = refusal.map(Arc::new);
-        self.update(&reasons);
+        self.refresh_is_refusing(&reasons);
     }
 
     /// Shuts the gate while messages cannot be dispatched, because no consumer could read them. `None` opens it again.
     pub fn set_dispatch_trouble(&self, refusal: Option<Arc<Refusal>>) {
         let mut reasons = self.reasons.write();
-        reasons.dispatch = refusal;
-        self.update(&reasons);
+        reasons.dispatch_failure = refusal;
+        self.refresh_is_refusing(&reasons);
     }
 
     /// Shuts the gate for producers, because a slave gets its log from its master.
     pub fn set_slave(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.slave = refusal.map(Arc::new);
-        self.update(&reasons);
+        self.refresh_is_refusing(&reasons);
     }
 
-    /// Shuts while too few slaves would get a message; `None` opens again.
+    /// Shuts the gate while too few slaves would get a copy of a message. `None` opens it again.
     pub fn set_few_copies(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.too_few_replicas = refusal.map(Arc::new);
-        self.update(&reasons);
+        self.refresh_is_refusing(&reasons);
     }
 
     /// Shuts the gate permanently, because the store is closing.
     pub fn close(&self) {
         let mut reasons = self.reasons.write();
-        reasons.closed = true;
-        self.update(&reasons);
+        reasons.is_store_closed = true;
+        self.refresh_is_refusing(&reasons);
     }
 
     /// Whether the store was closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.reasons.read().closed
+        self.reasons.read().is_store_closed
     }
 
     /// Why messages are refused, if there is a reason other than closing.
     #[must_use]
     pub fn refusal(&self) -> Option<Arc<Refusal>> {
-        self.reasons.read().first().cloned()
+        self.reasons.read().highest_priority().cloned()
     }
 
-    /// As [`Gate::refusal`], with the kind of the reason.
+    /// Returns why the gate is shut, as [`Gate::refusal`] does, together with the kind of the reason. Does not change
+    /// the gate.
     #[must_use]
     pub fn shut(&self) -> Option<(Shut, Arc<Refusal>)> {
         let reasons = self.reasons.read();
-        let (kind, refusal) = reasons.first_with_kind()?;
+        let (kind, refusal) = reasons.highest_priority_with_kind()?;
         Some((kind, Arc::clone(refusal)))
     }
 
     /// The failure that requires a restart.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<Refusal>> {
-        self.reasons.read().failure.clone()
+        self.reasons.read().fatal_failure.clone()
     }
 
     /// Whether messages are refused because of a full disk.
@@ -158,7 +161,9 @@ impl Gate {
     #[must_use]
     pub fn cannot_write(&self) -> bool {
         let reasons = self.reasons.read();
-        reasons.failure.is_some() || reasons.disk_full.is_some() || reasons.dispatch.is_some()
+        reasons.fatal_failure.is_some()
+            || reasons.disk_full.is_some()
+            || reasons.dispatch_failure.is_some()
     }
 
     /// Whether a producer's message may be appended.
@@ -170,16 +175,16 @@ impl Gate {
             return Ok(());
         }
         let reasons = self.reasons.read();
-        if reasons.closed {
+        if reasons.is_store_closed {
             return Err(AppendError::Closed);
         }
-        reasons.first().map_or(Ok(()), |refusal| {
+        reasons.highest_priority().map_or(Ok(()), |refusal| {
             Err(AppendError::Refused(Arc::clone(refusal)))
         })
     }
 
-    /// Whether a record of the broker's journal (its own state, such as consumer offsets) may be appended. Consumers
-    /// must be able to commit while producers are refused.
+    /// Whether a metadata record, such as a consumer offset, may be appended. Only a closed or failed store, or a
+    /// slave, refuses it: consumers must be able to commit even while, for example, a full disk stops producers.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].
@@ -189,23 +194,23 @@ impl Gate {
         slave.map_or(Ok(()), |refusal| Err(AppendError::Refused(refusal)))
     }
 
-    /// Whether data of a master may be appended. The gate of a slave is shut for producers only.
+    /// Whether a slave may append data replicated from its master. Only a closed or failed store refuses it.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].
     pub fn check_replica(&self) -> Result<(), AppendError> {
         let reasons = self.reasons.read();
-        if reasons.closed {
+        if reasons.is_store_closed {
             return Err(AppendError::Closed);
         }
-        reasons.failure.as_ref().map_or(Ok(()), |refusal| {
+        reasons.fatal_failure.as_ref().map_or(Ok(()), |refusal| {
             Err(AppendError::Refused(Arc::clone(refusal)))
         })
     }
 
-    fn update(&self, reasons: &Reasons) {
+    fn refresh_is_refusing(&self, reasons: &Reasons) {
         self.is_refusing.store(
-            reasons.closed || reasons.first().is_some(),
+            reasons.is_store_closed || reasons.highest_priority().is_some(),
             Ordering::Release,
         );
     }

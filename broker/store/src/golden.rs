@@ -75,7 +75,8 @@ impl GoldenStore {
 
     /// The bytes of each record of the log, in order.
     pub(crate) fn records(&self) -> Vec<Vec<u8>> {
-        const BLANK: [u8; 4] = [0xcb, 0xd4, 0x31, 0x94];
+        // The magic number of the padding record at the end of a log file. It follows the 4-byte length.
+        const END_OF_FILE_MAGIC: [u8; 4] = [0xcb, 0xd4, 0x31, 0x94];
         let mut paths: Vec<_> = std::fs::read_dir(self.root().join("commitlog"))
             .expect("a log")
             .map(|e| e.expect("an entry").path())
@@ -86,7 +87,7 @@ impl GoldenStore {
             let bytes = std::fs::read(path).expect("a log file");
             let mut rest = &bytes[..];
             while let Ok(record) = RecordRef::parse_slice(rest) {
-                if rest[4..8] == BLANK {
+                if rest[4..8] == END_OF_FILE_MAGIC {
                     break;
                 }
                 records.push(record.raw().to_vec());

@@ -37,13 +37,13 @@ use crate::error::{Refusal, ReplicaError, StoreError};
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
 
-/// What the checks of log, queues and index have done.
+/// The counters of the corruption checks of commit log, consume queues and key index.
 #[must_use]
 pub fn check_counters(store: &Store) -> &CheckCounters {
     &store.log().check_counters
 }
 
-/// The running and the recent syncs of the log.
+/// Tracks the running and the recent fsyncs of the commit log.
 #[must_use]
 pub fn sync_monitor(store: &Store) -> &SyncMonitor {
     &store.log().syncs
@@ -54,7 +54,7 @@ pub fn time_out_flush_waiters(store: &Store) {
     store.log_store().time_out_flush_waiters();
 }
 
-/// Refuses producers while the disk hangs; `None` admits them again.
+/// With `Some`, the store refuses producers with that error, because the disk hangs. `None` admits them again.
 pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
 }
@@ -67,7 +67,8 @@ pub fn all_counters(store: &Store) -> Vec<(&'static str, u64)> {
     all
 }
 
-/// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
+/// Appends messages without waking the threads that wait for new records. The caller must then call
+/// [`Store::dispatch_appended`].
 pub fn append_without_notify(
     store: &Store,
     author: Author<'_>,
@@ -80,8 +81,8 @@ pub fn append_without_notify(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// On a slave, appends bytes of one file that are corrupt in the master's log too, and lists them as corrupt before a
-/// reader can see them.
+/// On a slave, appends a range that is corrupt in the master's log, and lists it as corrupt before a reader can see it.
+/// The range must lie within one log file.
 ///
 /// # Errors
 /// As [`crate::LogStore::append_records`].
@@ -147,7 +148,7 @@ pub fn sparse_records(
     store.reader().sparse_records(locations)
 }
 
-/// For how many more bytes of the log the disk had room at the last measurement.
+/// By how many bytes the commit log could still grow on this disk, at the last measurement.
 #[must_use]
 pub fn free_log_bytes(store: &Store) -> i64 {
     store.log_store().free_log_bytes()
@@ -175,14 +176,14 @@ pub fn no_space_reason(store: &Store) -> Option<String> {
     Some(store.log_store().appender().no_space_refusal()?.to_string())
 }
 
-/// Withholds this many further bytes of the disk from producers: for the journal (the broker's own state), and for
-/// copying pending messages out of the oldest file, so that the file can be deleted.
+/// Reserves `bytes` of additional disk space that producers may not use. The broker needs it for its metadata records,
+/// and to copy messages that still await delivery out of the oldest log file, so that this file can be deleted.
 pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
 
-/// Sets whether the next appends of [`crate::Author::Timer`] may use the reserved bytes, because they free the oldest
-/// file.
+/// Sets whether appends by [`crate::Author::Timer`], which copy delayed messages, may use the reserved space. That is
+/// allowed while they serve to free the oldest log file.
 pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
     store
         .log_store()
@@ -212,9 +213,10 @@ pub fn store_time_at(store: &Store, at: i64) -> Option<i64> {
     store.reader().time_at(at).ok()?
 }
 
-/// By how many bytes the log can grow until messages are refused, or deleted before their time.
+/// By how many bytes the log can grow before disk usage reaches the limit at which messages are refused, or deleted
+/// before they expire.
 #[must_use]
-pub fn room_below_watermark(store: &Store) -> Option<u64> {
+pub fn room_below_disk_limit(store: &Store) -> Option<u64> {
     store.cleaner().room_below_watermark()
 }
 
@@ -224,7 +226,8 @@ pub fn disk_warning(store: &Store) -> Option<String> {
     store.cleaner().warning()
 }
 
-/// Makes the store's reader fall back to this archive. Later calls have no effect.
+/// Makes reads fall back to this archive (tiered storage) for messages that are no longer local. Later calls have no
+/// effect.
 pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
 }

@@ -1,6 +1,6 @@
-//! The message store: it reads and writes the file formats of RocketMQ 4.9 and appends almost at the speed of memory. A
-//! message is only acknowledged as being on disk when it is. The API is synchronous. The store has its own threads and
-//! uses neither the network nor an async runtime.
+//! The broker's message store: a commit log, consume queues and a key index, in the file formats of RocketMQ 4.9.
+//! Appends do not wait for the disk, and a message is reported as flushed only after it has been synced. The API is
+//! synchronous. The store has its own threads and uses neither the network nor an async runtime.
 //!
 //! Start reading with `log_store` (opening and closing), `append` (how a message gets into the log), `commit_log`
 //! (the files of the log) and `recovery` (what is valid after a crash). `README.md` of this crate has the layout of

@@ -53,7 +53,7 @@ pub(crate) fn check_records(
         let to = match size {
             Some(size) => at + size as i64,
             None => RecordSearch::new(&files)
-                .end_of_hole(at, end, |_| true, queued_in)?
+                .end_of_corruption(at, end, |_| true, queued_in)?
                 .unwrap_or(end),
         };
         tracing::error!(from = at, to, reason, "damaged part of the commit log");

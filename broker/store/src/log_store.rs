@@ -2,6 +2,9 @@
 //! reading. This file also exposes the replication state, chiefly the *epochs*: the ranges of the log that each master
 //! wrote.
 //!
+//! The *preallocator* creates log files ahead of time. An append has *room* if the file that it needs is ready;
+//! otherwise it gets a `RoomTicket` with which to wait. An *end mark* pads the unused rest of a log file.
+//!
 //! Steps of closing: the gate (admission control) refuses appends, the preallocated next file is removed, the log is
 //! flushed, threads end, the checkpoint is written, the crash marker `abort` is removed, the lock is released.
 
@@ -63,7 +66,7 @@ pub struct LogStore {
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Whether a thread of the store has ended with a panic.
     has_panicked: AtomicBool,
-    lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
+    folder_lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }
 
 impl LogStore {
@@ -95,8 +98,8 @@ impl LogStore {
             .append(author, messages, outcomes, Notify::Now)
     }
 
-    /// Keeps this many bytes of the last file for the broker's own state records ([`Author::Journal`]) while the disk
-    /// has no room for the next file.
+    /// Reserves this many bytes of the last log file for the broker's metadata records ([`Author::Journal`]), for when
+    /// the disk is too full to create the next file.
     pub fn keep_room(&self, bytes: usize) {
         self.appender.set_journal_headroom(bytes);
     }
@@ -104,8 +107,8 @@ impl LogStore {
     /// Runs the pending work of preallocator and flusher on the caller's thread, for a simulated store without threads.
     pub(crate) fn run_inline(&self) {
         self.preallocator.run_inline();
-        // The simulation models a slow sync by registering it with the monitor. A real flusher would be blocked
-        // meanwhile.
+        // Skip the flush while the simulation pretends that a slow sync is running, because a real flusher would be
+        // blocked in that sync.
         if !self.log.syncs.is_running() {
             self.flusher.flush_if_needed();
         }
@@ -181,10 +184,12 @@ impl LogStore {
         self.preallocator.wait(ticket, deadline)
     }
 
-    /// Appends a part of a master's log at `at`, which must be the end of this log. The part must consist of whole
-    /// records and end marks, each with the rest of its file, and may span several files. An empty log can start at the
-    /// start of any file. Never waits for a disk. After [`Appended::Waiting`] the log ends before the first file
-    /// without room: wait with [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
+    /// Appends a part of a master's log at `at`, which must be the end of this log. The part may span several files. It
+    /// must consist of whole records and end marks, and an end mark must come with the rest of its file. An empty log
+    /// can start at the start of any file.
+    ///
+    /// Never waits for a disk. After [`Appended::Waiting`] the log ends before the first file without room: wait with
+    /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
     ///
     /// # Errors
     /// If the bytes do not belong at `at`; nothing is changed then. If the store accepts no messages at present.
@@ -223,7 +228,7 @@ impl LogStore {
         self.flusher.flush().map_err(StoreError::Refused)
     }
 
-    /// For how many more bytes of the log the disk had room at the last measurement.
+    /// How many more bytes of log fit on the disk, as of the last measurement.
     pub(crate) fn free_log_bytes(&self) -> i64 {
         self.preallocator
             .space_limit()
@@ -236,19 +241,19 @@ impl LogStore {
         &self.log
     }
 
-    /// Says whether messages are accepted, and why not.
+    /// The admission control, which knows whether messages are accepted, and if not, why.
     #[must_use]
     pub fn gate(&self) -> &Arc<Gate> {
         &self.gate
     }
 
-    /// The final end of the log. Call it after the gate was shut: no message of a producer can follow any more.
+    /// The final end offset of the log. Call it after the gate was closed, when producers can append no more.
     #[must_use]
     pub fn settled_end(&self) -> PhysicalOffset {
         self.appender.quiesced_end()
     }
 
-    /// What the next start will know about the data on disk.
+    /// The checkpoint, which tells the next startup how much data is safely on disk.
     #[must_use]
     pub fn checkpoint(&self) -> &Arc<Checkpoint> {
         &self.checkpoint
@@ -272,7 +277,8 @@ impl LogStore {
     /// When it cannot be written; then nothing has changed.
     pub fn update_epochs(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         if self.epochs.content().is_none() {
-            // Without a checkpoint, the next start assumes that another broker used the store, and ignores the epochs.
+            // This is the first use of epochs. Write a checkpoint first: without one, the next startup would assume
+            // that another broker used the store, and ignore the epochs.
             self.checkpoint.write()?;
             // The store is replicated from now on, so readers wait for the repair of a corrupt record instead of
             // skipping it.
@@ -287,8 +293,8 @@ impl LogStore {
     /// # Errors
     /// When the file `epochs` cannot be written; then nothing has changed.
     pub fn begin_epoch(&self, beginning: Beginning) -> Result<(), StoreError> {
-        let log = (self.log.min_offset(), self.log.max_offset());
-        self.update_epochs(|content| content.begin_next(beginning, log))
+        let log_bounds = (self.log.min_offset(), self.log.max_offset());
+        self.update_epochs(|content| content.begin_next(beginning, log_bounds))
     }
 
     /// Records that an epoch with this number exists, so that this store never mistakes an older epoch for the newest.
@@ -316,11 +322,11 @@ impl LogStore {
         if let Some(content) = self.epochs().filter(|content| !lacks_epoch(content)) {
             return Ok(content);
         }
-        let log = (self.log.min_offset(), self.log.max_offset());
+        let log_bounds = (self.log.min_offset(), self.log.max_offset());
         self.update_epochs(|content| {
             // Check again under the lock: another caller may have been faster.
             if lacks_epoch(content) {
-                content.begin_next(Beginning::Start, log);
+                content.begin_next(Beginning::Start, log_bounds);
             }
         })?;
         self.epochs().ok_or(StoreError::Closed)
@@ -430,7 +436,8 @@ impl LogStore {
         self.appender.with_queues(work)
     }
 
-    /// How many queues each topic with messages in the log has, also if these are not dispatched yet.
+    /// The number of queues of each topic that has messages in the log, including messages not yet dispatched to
+    /// consume queues.
     #[must_use]
     pub fn queue_counts(&self) -> BTreeMap<String, i32> {
         let mut counts = BTreeMap::new();
@@ -466,8 +473,8 @@ impl LogStore {
         })
     }
 
-    /// Stops accepting messages, as the first step of closing. Messages stay readable. Removes the spare file, so that
-    /// on a full disk its space can be used for the remaining writes.
+    /// Stops accepting messages, as the first step of closing. Messages stay readable. Removes the preallocated next
+    /// file, so that on a full disk its space can be used for the remaining writes.
     ///
     /// # Errors
     /// When the file cannot be removed. The call may be repeated.
@@ -504,7 +511,7 @@ impl LogStore {
         self.disk
             .sync_folder(&self.root)
             .map_err(|error| StoreError::io(&self.root, "sync", error))?;
-        self.lock.lock().take();
+        self.folder_lock.lock().take();
         Ok(())
     }
 

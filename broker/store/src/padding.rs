@@ -1,5 +1,6 @@
-//! Advances the end of the commit log past the log offsets that messages in the archive (tiered storage) have used. A
-//! message id contains its log offset, so reusing an offset would give two messages the same id.
+//! Advances the end of the commit log with padding records. This is needed when a broker is restored from its archive
+//! (tiered storage), whose messages have log offsets beyond the end of the local log. A message id contains its log
+//! offset, so reusing such an offset would give two messages the same id.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,7 +22,7 @@ const MAX_BODY: i64 = 1 << 20;
 const MAX_EMPTY_RECORD_LEN: usize = 256;
 
 /// A padding message. It is flagged as rolled back, so it gets neither a queue entry nor an index entry.
-fn padding(body: &[u8]) -> AppendMessage<'_> {
+fn padding_message(body: &[u8]) -> AppendMessage<'_> {
     let no_host = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     AppendMessage {
         topic: PADDING_TOPIC,
@@ -48,17 +49,19 @@ fn extend_error(error: impl std::fmt::Display) -> StoreError {
     )
 }
 
-/// Lets the empty log of a slave begin with the first file above an offset.
+/// Makes the empty log of a slave start at the first file boundary above `offset`, by writing one empty padding record
+/// there.
 ///
 /// # Errors
 /// When the log has a file, or the disk fails.
 pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), StoreError> {
     let start = store.log().next_file_start(PhysicalOffset(offset));
-    let message = padding(&[]);
+    let message = padding_message(&[]);
     let mut fields = message.fields(0);
     fields.physical_offset = start.get();
     fields.store_timestamp = now_ms;
     let mut record = [0; MAX_EMPTY_RECORD_LEN];
+    // Encode the record with its checksum (the "seal").
     let len = fields
         .encode_sealed_into(
             &mut record,
@@ -66,6 +69,7 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
             BodyHash::default(),
         )
         .map_err(extend_error)?;
+    // Retry until the log file has been preallocated.
     while let Appended::Waiting(ticket) = store
         .log_store()
         .append_records(start, &record[..len])
@@ -78,7 +82,7 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
     Ok(())
 }
 
-/// Appends padding until the log of a master ends at or above an offset.
+/// Appends padding until the log of a master ends at or above `end`.
 ///
 /// # Errors
 /// When the disk fails or is full.
@@ -86,7 +90,8 @@ pub fn pad_log(store: &Store, end: i64) -> Result<(), StoreError> {
     let zeros = vec![0; MAX_BODY.min(store.log().file_size() / 4) as usize];
     let mut outcomes = Vec::new();
     while let Ok(rest @ 1..) = usize::try_from(end - store.log().max_offset().get()) {
-        let message = padding(&zeros[..rest.min(zeros.len())]);
+        let message = padding_message(&zeros[..rest.min(zeros.len())]);
+        // `Author::Timer` exempts the append from the limits on message size and disk usage.
         store
             .log_store()
             .append_blocking_as(Author::Timer, &[message], &mut outcomes);

@@ -32,19 +32,20 @@ const MAX_SEARCH_BYTES: i64 = 16 << 20;
 /// The log range of the journal's last record, if that record was on disk and is now corrupt or truncated.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
-    let (before, report) = (store.pre_recovery(), store.log_store().report());
+    let (pre_recovery, report) = (store.pre_recovery(), store.log_store().report());
     let queue_end = store
         .queues()
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
-    // After a crash, a log that just ends in zeros lacks only what never reached the disk. That is not counted as a
-    // loss.
+    // A missing record counts as lost if the last shutdown was clean, if recovery had to truncate data (`cut`), or if
+    // the record lies within the recovered log. Otherwise the broker crashed and the log just ends in zeros, so the
+    // record never reached the disk.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
     // There are four sources of candidates. First: the record with which the journal's queue ended before recovery, if
     // the queue is shorter now.
-    let dropped_from_queue = before
+    let dropped_from_queue = pre_recovery
         .journal_end
         .clone()
         .filter(|log_range| is_loss(log_range) && log_range.end > queue_end);
@@ -54,37 +55,39 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .iter()
         .flat_map(|cut| &cut.records)
         .filter_map(journal_record_range);
-    let once_on_disk = truncated
+    let flushed_candidates = truncated
         .chain(dropped_from_queue)
-        .filter(|log_range| log_range.end <= before.flushed);
-    // A candidate must not precede the queue's last record, nor have expired. It may be that record, because a corrupt
-    // record keeps its entry.
-    let is_last = |log_range: &Range<i64>| {
+        .filter(|log_range| log_range.end <= pre_recovery.flushed);
+    // Keep only candidates that have not expired, and that do not precede the last record in the journal's consume
+    // queue. A candidate may be that last record itself, because a corrupt record keeps its queue entry.
+    let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
-    // Third: corrupt ranges that contain the journal's topic name. Fourth: `before.unreadable`, a corrupt record that
+    // Third: corrupt ranges that contain the journal's topic name. Fourth: `unreadable`, a corrupt journal record that
     // recovery recognised by its header.
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()
         .map(DamagedRange::log_range)
-        .filter(|log_range| is_last(log_range) && contains_journal_topic(store, log_range));
-    once_on_disk
-        .chain(before.unreadable.clone())
-        .filter(is_last)
+        .filter(|log_range| {
+            may_be_last_record(log_range) && contains_journal_topic(store, log_range)
+        });
+    flushed_candidates
+        .chain(pre_recovery.unreadable.clone())
+        .filter(may_be_last_record)
         .chain(damaged)
         .max_by_key(|log_range| log_range.start)
 }
 
-/// Whether a damaged part has a record of the journal, even if its head cannot be read.
+/// Whether a corrupt range seems to hold a journal record, even if the record's header is unreadable.
 fn contains_journal_topic(store: &Store, log_range: &Range<i64>) -> bool {
     let searched = log_range.start..log_range.end.min(log_range.start + MAX_SEARCH_BYTES);
-    read(store, &searched)
+    read_log(store, &searched)
         .is_some_and(|bytes| memchr::memmem::find(&bytes, JOURNAL_TOPIC.as_bytes()).is_some())
 }
 
 /// The bytes of a part of the log, as far as they are in one file.
-fn read(store: &Store, log_range: &Range<i64>) -> Option<Bytes> {
+fn read_log(store: &Store, log_range: &Range<i64>) -> Option<Bytes> {
     let log = store.log();
     let from = PhysicalOffset(log_range.start);
     let len = log_range.end.min(log.next_file_start(from).get()) - log_range.start;
@@ -99,7 +102,8 @@ fn journal_record_range(range: &DamagedRange) -> Option<Range<i64>> {
     (record.topic == JOURNAL_TOPIC).then(|| range.log_range())
 }
 
-/// Warnings for the operator, while files in the quarantine folder `cut/` show that the log has lost records.
+/// Warnings that the log has lost records. Recovery leaves a file in the quarantine folder `cut/` for such a loss, and
+/// the warning lasts until the operator removes that file.
 #[derive(Debug)]
 pub struct LogLosses {
     /// Set if the log's oldest files are gone.
@@ -112,19 +116,19 @@ pub struct LogLosses {
 #[must_use]
 pub fn log_losses(store: &Store) -> LogLosses {
     let files = store.log_store().quarantined_files();
-    let first = |requested| {
+    let first_path_of_kind = |requested| {
         files
             .iter()
             .find_map(|(path, kind)| (*kind == requested).then(|| path.display()))
     };
     LogLosses {
-        start: first(QuarantineKind::LostStart).map(|marker| {
+        start: first_path_of_kind(QuarantineKind::LostStart).map(|marker| {
             format!(
                 "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
                  messages a group has lost, and a backup may have them. To end this alarm, remove {marker}"
             )
         }),
-        end: first(QuarantineKind::Stranded).map(|copy| {
+        end: first_path_of_kind(QuarantineKind::Stranded).map(|copy| {
             format!(
                 "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in \
                  {copy}. Check the disk unless the power has failed, and send those again that are missing. Then remove the file"
@@ -167,7 +171,8 @@ impl Patch {
     }
 }
 
-/// Writes records into the log of a closed store. The next start reads the log again from there, as after a crash.
+/// Writes records into the log of a closed store. The next startup recovers as after a crash, and rebuilds the queues
+/// and the index from the first patched offset.
 ///
 /// # Errors
 /// When the store is open, or the disk fails.
@@ -181,7 +186,7 @@ pub fn apply_patches(
     let root = &config.store_path_root_dir;
     let _lock = lock(disk, root)?;
     let size = config.mapped_file_size_commit_log as i64;
-    let log_folders = LogFolders::of(config);
+    let log_folders = LogFolders::from_config(config);
     let mut files = log_folders.load(shared_disk, size, &mut Vec::new())?;
     let damage = DamageList::load(shared_disk, root)?;
     // Create the crash marker `abort`, so that the next startup recovers as after a crash.

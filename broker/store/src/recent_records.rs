@@ -1,8 +1,8 @@
-//! Caches the metadata of the records that were last appended to the commit log, so that the threads that fill the
-//! consume queues and the key index need not parse these records again.
+//! Caches the metadata of the records most recently appended to the commit log, so that *dispatch*, the building of the
+//! consume queues and the key index, need not parse them again.
 //!
-//! This is only a cache. Other records (older ones, those of the schedule topic) are read from the log, with the same
-//! result.
+//! This is only a cache. Older records, and those of the schedule topic (delayed messages), are parsed from the log,
+//! with the same result.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,20 +21,20 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 80
 /// bytes.
-const CAPACITY: usize = 16 * 1024;
-/// Number of records copied at a time.
+const MAX_RECORDS: usize = 16 * 1024;
+/// Number of records that a `RecentCursor` copies out of the shared cache at a time.
 const COPY_BATCH: usize = 256;
 /// Number of records whose bytes are loaded into the processor's cache together.
 const PREFETCH_BATCH: usize = 16;
 
 /// Position of a value in a record's properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Span {
+struct ValuePosition {
     at: u16,
     len: u16,
 }
 
-impl Span {
+impl ValuePosition {
     fn value_in(self, text: &[u8]) -> Option<&str> {
         let at = usize::from(self.at);
         let value = text.get(at..at + usize::from(self.len))?;
@@ -45,47 +45,56 @@ impl Span {
 /// What queues and index need from the properties of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PropertiesDigest {
+    /// The tag field of the consume queue entry: the tag's hash, or the due time of a timer message.
     tags_code: i64,
-    keys: Option<Span>,
-    uniq_key: Option<Span>,
+    keys: Option<ValuePosition>,
+    uniq_key: Option<ValuePosition>,
 }
 
 impl PropertiesDigest {
-    /// Reads the properties of a message, which must be UTF-8. The record stores `own` followed by `appended`, the
-    /// properties of the batch request. `None` for the schedule topic, whose queue entries also need the store time.
-    pub(crate) fn of(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
+    /// Extracts the digest from a message's properties, which must be UTF-8. The record stores `message_properties`
+    /// followed by `batch_properties`, those of the enclosing batch request. `None` for the schedule topic, whose queue
+    /// entries also need the store time.
+    pub(crate) fn of(
+        topic: &str,
+        message_properties: &[u8],
+        batch_properties: &[u8],
+    ) -> Option<Self> {
         if topic == SCHEDULE_TOPIC {
             return None;
         }
         let mut extracted = DispatchProperties::default();
-        extracted.extract_from(own);
-        extracted.extract_from(appended);
-        let appended_at = joined_len(own, appended) - appended.len();
-        // Each value is a slice of `own` or `appended`, so its address gives its position in the joined text.
-        let span = |value: &[u8]| {
+        extracted.extract_from(message_properties);
+        extracted.extract_from(batch_properties);
+        let batch_properties_at =
+            joined_len(message_properties, batch_properties) - batch_properties.len();
+        // Each value is a subslice of one of the two inputs, so its address gives its position in the joined text.
+        let position_of = |value: &[u8]| {
             let offset_in = |text: &[u8]| {
                 let at = value.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
                 (at + value.len() <= text.len()).then_some(at)
             };
-            let at = offset_in(own).or_else(|| Some(appended_at + offset_in(appended)?))?;
-            Some(Span {
+            let at = offset_in(message_properties)
+                .or_else(|| Some(batch_properties_at + offset_in(batch_properties)?))?;
+            Some(ValuePosition {
                 at: u16::try_from(at).ok()?,
                 len: u16::try_from(value.len()).ok()?,
             })
         };
-        // `Some(None)`: the property is absent. `None`: its position does not fit a `Span`, so there is no digest.
-        let span = |value: Option<&[u8]>| match value {
+        // `Some(None)`: the property is absent. `None`: its position does not fit 16 bits, so there is no digest.
+        let optional_position_of = |value: Option<&[u8]>| match value {
             None => Some(None),
-            Some(value) => span(value).map(Some),
+            Some(value) => position_of(value).map(Some),
         };
         let tags = extracted
             .tags
             .and_then(|tags| std::str::from_utf8(tags).ok());
-        let due = (topic == TIMER_TOPIC).then(|| stored_due_ms(Properties::from_bytes(own)));
+        let due = (topic == TIMER_TOPIC)
+            .then(|| stored_due_ms(Properties::from_bytes(message_properties)));
         Some(Self {
             tags_code: due.flatten().unwrap_or_else(|| tags_code(tags)),
-            keys: span(extracted.keys)?,
-            uniq_key: span(extracted.uniq_key)?,
+            keys: optional_position_of(extracted.keys)?,
+            uniq_key: optional_position_of(extracted.uniq_key)?,
         })
     }
 }
@@ -108,8 +117,8 @@ pub(crate) struct RecentRecord {
 }
 
 impl RecentRecord {
-    /// For a message whose record of `size` bytes was written with these fields. `None` if it is too long for a
-    /// record.
+    /// Describes a record of `size` bytes that was just written with these fields. `None` if a length overflows its
+    /// field.
     pub(crate) fn of(
         fields: &RecordFields<'_>,
         digest: PropertiesDigest,
@@ -179,7 +188,7 @@ impl RecentRecord {
         let topic_end = properties_at.checked_sub(2)?;
         let topic_at = topic_end.checked_sub(usize::from(self.topic_len))?;
         let properties = bytes.get(properties_at..properties_end)?;
-        let value = |span: Option<Span>| span.and_then(|span| span.value_in(properties));
+        let value = |span: Option<ValuePosition>| span.and_then(|span| span.value_in(properties));
         Some(DispatchRecord {
             topic: std::str::from_utf8(bytes.get(topic_at..topic_end)?).ok()?,
             queue_id: self.queue_id,
@@ -208,24 +217,24 @@ impl Default for RecentRecords {
     /// Allocates address space for all records at once. The memory is used when they are added.
     fn default() -> Self {
         Self {
-            records: Mutex::new(VecDeque::with_capacity(CAPACITY)),
+            records: Mutex::new(VecDeque::with_capacity(MAX_RECORDS)),
         }
     }
 }
 
 impl RecentRecords {
-    /// Adds records, which must be newer than all present ones. Must be called before they are published, so that all
-    /// readers of the log can find them here.
+    /// Moves the records out of `written`; they must be newer than all cached ones. Call this before the records become
+    /// visible in the log, so that a reader that sees a record also finds it here.
     pub(crate) fn add(&self, written: &mut Vec<RecentRecord>) {
         let mut records = self.records.lock();
-        let excess = (records.len() + written.len()).saturating_sub(CAPACITY);
+        let excess = (records.len() + written.len()).saturating_sub(MAX_RECORDS);
         let drained = excess.min(records.len());
         records.drain(..drained);
         records.extend(written.drain(..));
     }
 
     /// Copies a batch of records from the offset `at` on into `into`. Returns the offset of the oldest cached record.
-    fn copy(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
+    fn copy_batch(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
         let records = self.records.lock();
         let is_before = |record: &RecentRecord| record.physical_offset < at;
         // Search linearly from the end first, where readers usually are. A binary search would miss the processor's
@@ -245,8 +254,8 @@ pub(crate) struct RecentCursor {
     batch: Vec<RecentRecord>,
     /// Index of the next record in `batch`.
     next: usize,
-    /// Records below this offset were not known at the last copy.
-    known_from: i64,
+    /// As of the last copy. Lookups below this offset fail without locking the cache.
+    oldest_cached_offset: i64,
 }
 
 impl RecentCursor {
@@ -265,9 +274,9 @@ impl RecentCursor {
         }
     }
 
-    /// The records to prefetch. Returns the next `PREFETCH_BATCH` records after the first record of each such group was
-    /// returned, and nothing otherwise.
-    pub(crate) fn upcoming(&self) -> impl Iterator<Item = &RecentRecord> {
+    /// The records whose bytes the caller should prefetch into the CPU cache. Meant to be called after each lookup: one
+    /// call in `PREFETCH_BATCH` returns that many upcoming records, and the others return none.
+    pub(crate) fn records_to_prefetch(&self) -> impl Iterator<Item = &RecentRecord> {
         let count = if self.next % PREFETCH_BATCH == 1 {
             PREFETCH_BATCH
         } else {
@@ -283,12 +292,12 @@ impl RecentCursor {
             self.next += 1;
         }
         if self.next == self.batch.len() {
-            if at < self.known_from {
+            if at < self.oldest_cached_offset {
                 return None;
             }
             self.next = 0;
             self.batch.clear();
-            self.known_from = records.copy(at, &mut self.batch);
+            self.oldest_cached_offset = records.copy_batch(at, &mut self.batch);
         }
         let found = self.batch.get(self.next).copied()?;
         (found.physical_offset == at).then(|| {
@@ -409,10 +418,10 @@ mod tests {
     #[test]
     fn the_oldest_records_are_dropped_and_a_slow_cursor_finds_the_newer_ones() {
         let all = RecentRecords::default();
-        let (kept, more) = (CAPACITY as i64, 1_000);
+        let (kept, more) = (MAX_RECORDS as i64, 1_000);
         all.add(&mut records((0..kept).map(|number| number * 100)));
         all.add(&mut records((kept..kept + more).map(|number| number * 100)));
-        assert_eq!(all.records.lock().len(), CAPACITY);
+        assert_eq!(all.records.lock().len(), MAX_RECORDS);
         let mut cursor = RecentCursor::default();
         let found: Vec<bool> = (0..kept + more)
             .map(|number| cursor.at(&all, number * 100).is_some())

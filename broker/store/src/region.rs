@@ -1,22 +1,25 @@
-//! A file that is mapped into memory, to which the log is appended.
+//! A memory-mapped commit log file, to which records are appended. In simulations, heap memory (`HeapBytes`) takes the
+//! place of the mapping.
 //!
 //! A [`Region`] is divided by one number, `published`. Bytes below it never change again, and any thread may read them.
 //! Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases `published` with
 //! `Release`; readers load it with `Acquire`. So there is never a `&mut` to a published byte or a `&` to an unpublished
 //! one, and the rest of the crate needs no `unsafe`.
 //!
-//! The compiler cannot check that nothing else changes the file. The `lock` file keeps other processes out. In this
-//! process only the commit log maps files, and each file once. If somebody truncates a mapped file by hand, the process
-//! dies with SIGBUS, like any program that maps files. Blocks are allocated before a region is written. Some file
-//! systems (btrfs, ZFS) need new blocks for each write all the same, and a full disk would end the process in the same
-//! way. There a region is a private copy of its file, and its writer also writes to the file with system calls before
-//! it publishes ([`RegionWriter::save`]).
+//! The compiler cannot check that nothing else changes the file. The store's `lock` file keeps other processes out. In
+//! this process only the commit log maps files, and each file once. If somebody truncates a mapped file by hand, the
+//! process dies with SIGBUS, like any program that maps files.
+//!
+//! A write through a mapping also raises SIGBUS if the disk is full, so a file's blocks are allocated in advance. That
+//! does not help on copy-on-write file systems (btrfs, ZFS), which need new blocks for each write. On those, a region
+//! is a private *copy* of its file. Its writer writes the bytes to the file with system calls, which can report errors,
+//! before it publishes them ([`RegionWriter::save`]).
 //!
 //! The one exception to "published bytes never change" is the repair of a corrupt record. A repair writes the
 //! originally published bytes to the file after the disk has lost them, and by then no new reader gets that record from
 //! a region.
 //!
-//! Not here: which file is mapped when (`commit_log`), and what is written (`append`).
+//! The module `commit_log` decides which file is mapped when, and `append` what is written.
 #![allow(unsafe_code)]
 
 use std::cell::UnsafeCell;
@@ -40,7 +43,7 @@ pub(crate) unsafe trait RegionMemory: Send + Sync {
     fn base(&self) -> *mut u8;
     /// Number of bytes.
     fn len(&self) -> usize;
-    /// Prepares pages, so that writing to them does not wait for a disk. Changes no byte.
+    /// Pre-faults pages, so that writing to them does not wait for the disk. Changes no byte.
     fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()>;
     /// Removes pages from the memory of the process. The file keeps their content.
     fn release(&self, range: Range<usize>);
@@ -50,12 +53,12 @@ pub(crate) unsafe trait RegionMemory: Send + Sync {
     }
 }
 
-/// How pages are prepared.
+/// How pages are pre-faulted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Populate {
-    /// Writing to them causes no page fault. They count as changed, so the next sync writes them.
+    /// Writing to the pages causes no page fault. They are dirty, so the next sync writes them.
     ForWriting,
-    /// They are in memory and count as unchanged. The first write to each causes a page fault.
+    /// The pages are in memory and clean. The first write to each causes a page fault.
     Clean,
 }
 
@@ -73,7 +76,7 @@ pub struct Region {
     is_copy: bool,
     /// The write-back function of a copy, stored here while there is no writer. It keeps the file open, so it is
     /// dropped once the region is full.
-    save: parking_lot::Mutex<Option<WriteBack>>,
+    write_back: parking_lot::Mutex<Option<WriteBack>>,
 }
 
 // SAFETY: `base` points into `memory`, which is Send and Sync. `published` decides who may access it (see the module).
@@ -83,19 +86,23 @@ unsafe impl Sync for Region {}
 
 impl Region {
     pub(crate) fn new(memory: Box<dyn RegionMemory>, published: usize) -> Arc<Self> {
-        Self::with(memory, published, None)
+        Self::build(memory, published, None)
     }
 
-    /// Creates a region whose memory is a copy of a file. `save` writes to the file.
+    /// Creates a region whose memory is a copy of a file. `write_back` writes to the file.
     pub(crate) fn of_copy(
         memory: Box<dyn RegionMemory>,
         published: usize,
-        save: WriteBack,
+        write_back: WriteBack,
     ) -> Arc<Self> {
-        Self::with(memory, published, Some(save))
+        Self::build(memory, published, Some(write_back))
     }
 
-    fn with(memory: Box<dyn RegionMemory>, published: usize, save: Option<WriteBack>) -> Arc<Self> {
+    fn build(
+        memory: Box<dyn RegionMemory>,
+        published: usize,
+        write_back: Option<WriteBack>,
+    ) -> Arc<Self> {
         let (base, len) = (memory.base(), memory.len());
         Arc::new(Self {
             memory,
@@ -103,8 +110,8 @@ impl Region {
             len,
             published: AtomicUsize::new(published.min(len)),
             has_writer: AtomicBool::new(false),
-            is_copy: save.is_some(),
-            save: save.into(),
+            is_copy: write_back.is_some(),
+            write_back: write_back.into(),
         })
     }
 
@@ -152,11 +159,11 @@ impl Region {
         })
     }
 
-    /// Prepares pages.
+    /// Pre-faults the pages of a range.
     ///
     /// # Errors
-    /// Any I/O error. A full or broken disk is an error here; a write to the memory would end the process with a
-    /// signal.
+    /// Any I/O error. A full or broken disk is reported here, whereas a write to the memory would end the process with
+    /// a signal.
     pub fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()> {
         let end = range.end.min(self.len);
         if range.start >= end {
@@ -174,9 +181,9 @@ impl Region {
         }
     }
 
-    /// Maps the pages of a range again as read-only. Otherwise a sync write-protects each changed page separately and
-    /// interrupts all processors each time; here that happens once for all pages. A concurrent reader only has to wait
-    /// a little longer.
+    /// Remaps the pages of a range as read-only, to make the following sync cheaper. The sync would otherwise
+    /// write-protect each dirty page separately, with a TLB shootdown each time; remapping needs only one. Concurrent
+    /// readers are merely delayed.
     ///
     /// # Errors
     /// If the pages could not be mapped now. They are then mapped when they are read.
@@ -206,7 +213,7 @@ impl Region {
         }
         Some(RegionWriter {
             written: self.published(),
-            save: self.save.lock().take(),
+            write_back: self.write_back.lock().take(),
             region: Arc::clone(self),
         })
     }
@@ -240,7 +247,7 @@ pub struct RegionWriter {
     region: Arc<Region>,
     /// Number of written bytes, published or not.
     written: usize,
-    save: Option<WriteBack>,
+    write_back: Option<WriteBack>,
 }
 
 impl fmt::Debug for RegionWriter {
@@ -289,8 +296,8 @@ impl RegionWriter {
         self.written += len.min(self.room());
     }
 
-    /// Discards what was written after `position`, a value of [`RegionWriter::position`] since which nothing was
-    /// published.
+    /// Discards what was written after `position`, an earlier value of [`RegionWriter::position`]. Nothing beyond it
+    /// may have been published.
     pub fn rewind(&mut self, position: usize) {
         debug_assert!(position >= self.region.published() && position <= self.written);
         self.written = position.clamp(self.region.published(), self.written);
@@ -302,7 +309,7 @@ impl RegionWriter {
     /// # Errors
     /// Any I/O error, for example if the disk is full.
     pub fn save(&self) -> io::Result<()> {
-        let Some(save) = &self.save else {
+        let Some(write_back) = &self.write_back else {
             return Ok(());
         };
         let from = self.region.published();
@@ -310,10 +317,11 @@ impl RegionWriter {
         // while it is borrowed.
         let written =
             unsafe { std::slice::from_raw_parts(self.region.base.add(from), self.written - from) };
-        save(written, from).inspect_err(|_| {
-            // The next start could take the partly written bytes for messages, so they are overwritten. On a full disk
-            // this may fail too. Then a refused message may exist, as after a send that timed out.
-            let _ = save(&vec![0; written.len()], from);
+        write_back(written, from).inspect_err(|_| {
+            // Recovery could mistake the partly written bytes for messages, so overwrite them with zeros. On a full
+            // disk this may fail too. A message whose send was refused may then be stored after all, as after a send
+            // that timed out.
+            let _ = write_back(&vec![0; written.len()], from);
         })
     }
 
@@ -326,7 +334,7 @@ impl RegionWriter {
 impl Drop for RegionWriter {
     fn drop(&mut self) {
         if self.region.published() < self.region.len {
-            *self.region.save.lock() = self.save.take();
+            *self.region.write_back.lock() = self.write_back.take();
         }
         self.region.has_writer.store(false, Ordering::Release);
     }

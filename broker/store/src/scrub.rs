@@ -1,10 +1,10 @@
 //! The background scrub: repeatedly checks the whole commit log in small steps, and compares the consume queues and the
-//! key index with it. So corruption is found while another broker still has a copy, and also where no reader would
-//! notice it: in a tag hash, a due time or the index.
+//! key index with it. This finds corruption early, while another broker still has a copy. It also finds corruption that
+//! no reader would notice: in the index, or in a queue entry's tag hash or delivery time.
 //!
 //! Reads of the log bypass the page cache, which would hide corruption on the disk until the next reboot.
 //!
-//! Not here: the pace, which the broker sets.
+//! The caller controls the rate, by how often it calls [`ScrubPass::advance`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,8 @@ const ENTRIES_PER_READ: i64 = 128;
 pub struct ScrubPass {
     /// The range of the log that is not checked yet. It starts at a record boundary.
     remaining: Range<i64>,
-    /// Pending checks of the hash chains of index files whose records the pass has covered.
+    /// Each index file is a hash table with linked collision chains. These are the pending checks of those chains, for
+    /// the files whose records the pass has covered.
     chain_checks: Vec<ChainCheck>,
     /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,
@@ -44,21 +45,22 @@ impl ScrubPass {
     #[must_use]
     pub fn begin(store: &Store) -> Self {
         let log = store.log();
-        let whole = log.min_offset().get()
+        let checkable = log.min_offset().get()
             ..log
                 .flushed_offset()
                 .min(store.dispatcher().position())
                 .get();
-        let start = match saved_position(store).filter(|at| whole.contains(at)) {
+        let start = match saved_position(store).filter(|at| checkable.contains(at)) {
             // The log has no files, so the pass is empty.
-            _ if whole.start < 0 => whole.end,
+            _ if checkable.start < 0 => checkable.end,
             Some(at) if is_record_start(store, at) => at,
-            // The log may have been truncated and rewritten, so resume at the start of the file.
+            // No record starts at the saved position, so the log may have been truncated and rewritten. Resume at the
+            // start of that file.
             Some(at) => at - at % log.file_size(),
-            None => whole.start,
+            None => checkable.start,
         };
         Self {
-            remaining: start..whole.end,
+            remaining: start..checkable.end,
             chain_checks: Vec::new(),
             has_rebuilt_index: false,
         }
@@ -98,8 +100,8 @@ impl ScrubPass {
         let from = self.remaining.start.max(store.log().min_offset().get());
         let until = self.remaining.end.min(from.saturating_add_unsigned(bytes));
         let indexer = store.indexer().filter(|_| !self.has_rebuilt_index);
-        let indexed = indexer.map(|indexer| indexer.position());
-        let (mut entries, mut keys) = (
+        let indexed_end = indexer.map(|indexer| indexer.position());
+        let (mut entry_check, mut keys) = (
             EntryCheck {
                 store,
                 blocks: BTreeMap::new(),
@@ -111,11 +113,11 @@ impl ScrubPass {
         self.remaining.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
             // Only records that the indexer has passed are expected in the index.
-            if Some(record.physical_offset) < indexed {
+            if Some(record.physical_offset) < indexed_end {
                 Key::collect(&record, &mut keys);
             }
             if queue_result.is_ok() {
-                queue_result = entries.check(&record);
+                queue_result = entry_check.check_and_repair(&record);
             }
             Ok(())
         })?;
@@ -129,8 +131,8 @@ impl ScrubPass {
             self.chain_checks = indexer
                 .index
                 .chain_checks(&(from..next.unwrap_or(i64::MAX)));
-            if let Some(physical) = indexer.index.first_missing(&keys)? {
-                self.rebuild_index(store, physical)?;
+            if let Some(log_offset) = indexer.index.first_missing(&keys)? {
+                self.rebuild_index(store, log_offset)?;
             }
         }
         queue_result.map(|()| checked)
@@ -149,17 +151,17 @@ impl ScrubPass {
         Ok(read_bytes)
     }
 
-    fn rebuild_index(&mut self, store: &Store, physical: i64) -> Result<(), StoreError> {
-        // Retention may have deleted the file during the check.
+    fn rebuild_index(&mut self, store: &Store, log_offset: i64) -> Result<(), StoreError> {
+        // Do nothing if the offset is no longer in the log: retention may have deleted its file during the check.
         let Some(indexer) = store
             .indexer()
-            .filter(|_| physical >= store.log().min_offset().get())
+            .filter(|_| log_offset >= store.log().min_offset().get())
         else {
             return Ok(());
         };
         self.chain_checks.clear();
         self.has_rebuilt_index = true;
-        indexer.rebuild_from(physical)
+        indexer.rebuild_from(log_offset)
     }
 }
 
@@ -179,7 +181,7 @@ struct Block {
 
 impl EntryCheck<'_> {
     /// Corrects the queue entry of a record if it is wrong, unless the record has expired or its topic was deleted.
-    fn check(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
+    fn check_and_repair(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
         let (store, offset) = (self.store, record.queue_offset.get());
         let queue = store.queues().get(record.topic, record.queue_id);
         let Some(queue) = queue

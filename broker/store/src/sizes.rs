@@ -84,8 +84,8 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
     Ok(files)
 }
 
-/// The length of the longest log file, if recovery with this configuration would consider all files too short and
-/// extend them.
+/// Detects a commit log whose files are all shorter than the file size that this configuration results in; recovery
+/// would extend them. Returns the length of the longest file in that case, otherwise `None`.
 ///
 /// # Errors
 /// When a folder cannot be listed.
@@ -98,8 +98,11 @@ pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option
     Ok(longest.filter(|longest| (1..size).contains(longest)))
 }
 
-/// The configured size, unless only the length of the longest file fits the existing files. A crash can leave a file
-/// that is too short, so a size fits if no file is longer and all start at multiples of it.
+/// The commit log's file size: the configured size if it fits the existing files, otherwise the longest file's length
+/// if that fits. If neither fits, the configured size.
+///
+/// A size fits if no file is longer and every file starts at a multiple of it. Files may be shorter, because a crash
+/// can leave a short file.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let files = log_files(config, disk)?;
     let fits_all_files = |size: u64| {
@@ -116,7 +119,8 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
     })
 }
 
-/// The configured size if any file has it, otherwise that of the longest file.
+/// The file size of the consume queues in `folder`: the configured size if any file has it or there are no files,
+/// otherwise the longest file's length.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();
@@ -137,8 +141,8 @@ fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u6
     Ok(if longest == 0 { configured } else { longest })
 }
 
-/// Numbers of slots and entries: the configured ones if any file has the matching length, otherwise those determined
-/// from a file.
+/// The key index's `(hash slots, entries)` per file: the configured numbers if any file has the matching length,
+/// otherwise those inferred from a file's content.
 fn index_sizes(config: &StoreConfig, disk: &dyn Disk) -> Result<(u32, u32), StoreError> {
     let folder = config.store_path_root_dir.join("index");
     let configured = (config.max_hash_slot_num, config.max_index_num);

@@ -14,7 +14,7 @@ use crate::io::{Disk, DiskFile};
 pub(crate) enum ChecksumStatus {
     Valid,
     Mismatch,
-    /// An earlier release or a person has written the file.
+    /// The file has no checksum line, because it was written by hand or by an earlier release.
     Missing,
 }
 
@@ -27,7 +27,8 @@ pub(crate) fn with_checksum(lines: &str) -> String {
 pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     let last_line_at = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
     let (lines, last_line) = text.split_at(last_line_at);
-    // In the file `queues`, a line with more fields belongs to a topic that is called `sum`.
+    // The file `queues` has tab-separated lines that begin with a topic name, and a topic may be called `sum`. Such a
+    // line has more than two fields, so it is not mistaken for the checksum.
     let stated = last_line.trim_end().strip_prefix("sum\t");
     let Some(stated) = stated.filter(|stated| !stated.contains('\t')) else {
         return (text, ChecksumStatus::Missing);
@@ -59,7 +60,7 @@ pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
 /// Replaces a small file. After a crash, either the old or the new content is there. A full disk is no error if the file has this
 /// content already.
 pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let temporary = temporary_of(path);
+    let temporary = temporary_path(path);
     let folder = path.parent().unwrap_or(Path::new("."));
     let replace = || {
         let file = disk.create(&temporary)?;
@@ -69,13 +70,13 @@ pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Resu
         file.sync_data()?;
         disk.rename(&temporary, path)
     };
-    let has_content = || {
+    let is_unchanged = || {
         disk.open(path)
             .and_then(|file| read_all(&file))
             .is_ok_and(|bytes| bytes == content)
     };
     match replace() {
-        Err(error) if !(lacks_space(&error) && has_content()) => Err(error),
+        Err(error) if !(lacks_space(&error) && is_unchanged()) => Err(error),
         _ => disk.sync_folder(folder),
     }
     .map_err(|error| StoreError::io(path, "replace", error))
@@ -83,10 +84,10 @@ pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Resu
 
 /// Preallocates `len` bytes for the next [`replace_file`], so that it succeeds on a full disk. Best effort.
 pub(crate) fn reserve_room(disk: &dyn Disk, path: &Path, len: usize) {
-    let temporary = disk.create(&temporary_of(path));
+    let temporary = disk.create(&temporary_path(path));
     let _ = temporary.and_then(|file| file.allocate(0, len as u64));
 }
 
-fn temporary_of(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("tmp")
 }

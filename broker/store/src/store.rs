@@ -58,8 +58,8 @@ const KEPT_TOPICS: [&str; 5] = [
     name::JOURNAL_TOPIC,
 ];
 
-/// System topics that hold messages destined for other topics. If they have any, a deletion is recorded even for a
-/// topic without messages of its own.
+/// System topics that hold delayed or transactional messages destined for other topics. Some of these may belong to a
+/// topic that is being deleted, so its deletion must be recorded even if its own queues are empty.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -114,23 +114,24 @@ impl Store {
         let log_store = LogStore::open(config, disk, clock.clone(), &mut derived, progress)?;
         let pre_recovery = derived.pre_recovery;
         let log = Arc::clone(log_store.log());
-        // A log without files starts where it ends.
+        // A log without files reports a negative minimum. Use its end as its start.
         let log_min = match log.min_offset().get() {
             min @ 0.. => min,
             _ => log.max_offset().get(),
         };
         finish_queue_recovery(&queues, &log_store)?;
         queues.raise_min(log_min)?;
-        let (damage, gate) = (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
+        let (corruption, write_gate) =
+            (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
         // The setting was checked when the log was opened.
         let delay_levels =
             Arc::new(DelayLevels::parse(&config.message_delay_level).unwrap_or_default());
         let dispatcher = Arc::new(Dispatcher::new(
             Arc::clone(&log),
             Arc::clone(&queues),
-            Arc::clone(&damage),
+            Arc::clone(&corruption),
             Arc::clone(&delay_levels),
-            Arc::clone(&gate),
+            Arc::clone(&write_gate),
         ));
         let indexer = config.message_index_enable.then(|| {
             let (log, index) = (Arc::clone(&log), Arc::clone(&index));
@@ -138,7 +139,7 @@ impl Store {
                 log,
                 index,
                 Arc::clone(&dispatcher),
-                Arc::clone(&damage),
+                Arc::clone(&corruption),
                 Arc::clone(&delay_levels),
             ))
         });
@@ -147,7 +148,7 @@ impl Store {
             Arc::clone(&log),
             Arc::clone(&queues),
             Arc::clone(&index),
-            damage,
+            corruption,
             delay_levels,
         ));
         let checkpointer = Checkpointer::new(
@@ -163,7 +164,7 @@ impl Store {
             Arc::clone(&log),
             Arc::clone(&queues),
             Arc::clone(&index),
-            gate,
+            write_gate,
             clock,
         );
         let store = Self {
@@ -179,12 +180,12 @@ impl Store {
             threads: Mutex::default(),
         };
         if !store.log_store.disk().is_without_threads() {
-            store.start()?;
+            store.start_threads()?;
         }
         Ok(store)
     }
 
-    fn start(&self) -> Result<(), StoreError> {
+    fn start_threads(&self) -> Result<(), StoreError> {
         let mut threads = self.threads.lock();
         let dispatcher = Arc::clone(&self.dispatcher);
         threads.push(self.spawn("store-dispatch", move || dispatcher.run())?);
@@ -269,12 +270,14 @@ impl Store {
             .append_as(Author::Producer, messages, outcomes)
     }
 
-    /// Must be called after [`LogStore::append_untold`], which notifies no thread. Dispatches the new records on this
-    /// thread if they are few ([`Dispatcher::dispatch_here`]). Otherwise wakes the dispatch thread.
+    /// Announces the records that [`LogStore::append_untold`] has appended without waking any thread; must follow that
+    /// call. Dispatches them on this thread if they are few ([`Dispatcher::dispatch_here`]). Otherwise wakes the
+    /// dispatch thread.
     pub fn dispatch_appended(&self) {
         self.log().notify_flusher();
         self.dispatcher.dispatch_here();
-        // `dispatch_here` starts with a fence. A second one would cost each send some nanoseconds.
+        // Wake the threads that wait for the log to grow. That needs a memory fence, which `dispatch_here` has already
+        // executed; a second one would cost each send some nanoseconds.
         self.log().extended().notify_after_fence();
     }
 
@@ -350,7 +353,7 @@ impl Store {
         self.queues.is_deleted(topic, at.get() + 1)
     }
 
-    /// Deletes the messages that a topic has below `below`, the end of the log record in which the broker journaled the
+    /// Deletes a topic's messages below the log offset `below`, which is the end of the broker's metadata record of the
     /// deletion. Later messages stay, so a slave or a replay at startup may call this late, and more than once.
     ///
     /// # Errors
@@ -387,12 +390,12 @@ impl Store {
         let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(is_used);
         // Collect the next offsets of the recreated topic: from its queues, then from the records that are not
         // dispatched yet.
-        let mut later = QueueOffsets::default();
+        let mut recreated_offsets = QueueOffsets::default();
         for queue in queues
             .iter()
             .filter(|queue| queue.physical_end() > below.get())
         {
-            later.raise(topic, queue.queue_id(), queue.max_offset());
+            recreated_offsets.raise(topic, queue.queue_id(), queue.max_offset());
         }
         let (log, dispatched) = (self.log(), self.dispatcher.position());
         let mut undispatched =
@@ -402,13 +405,13 @@ impl Store {
             if record.topic() == topic {
                 has_messages = true;
                 if record.physical_offset() >= below.get() {
-                    later.advance_past(record);
+                    recreated_offsets.advance_past(record);
                 }
             }
             Ok(())
         })?;
         offsets.forget_topic(topic);
-        for (_, queue_id, next) in later.iter() {
+        for (_, queue_id, next) in recreated_offsets.iter() {
             offsets.raise(topic, queue_id, next);
         }
         Ok(has_messages)
@@ -419,12 +422,12 @@ impl Store {
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
-        // Messages that arrive from now on are not deleted. Their queue offsets start at 0, and they are behind this
-        // point of the log.
+        // Restart each topic's queue offsets at 0, and get the log offset at which that happened. Messages after that
+        // offset are new, and are not deleted.
         let forget = |topic: &&str| self.log_store.forget_topic(topic);
         let below: Vec<_> = topics.iter().map(forget).collect();
-        // The deletion may only be recorded when the old messages are on disk. Otherwise new messages could take their
-        // place after a power cut.
+        // Flush before recording these log offsets. Otherwise a power cut could shorten the log, and new messages would
+        // be written below them and count as deleted.
         self.log_store.flush()?;
         // Wait until the old messages are dispatched. Otherwise they would create the queues again.
         let last_deletion = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
@@ -437,8 +440,9 @@ impl Store {
         self.queues.delete_topics(&topics)
     }
 
-    /// Records on disk that the topics are being deleted, before the first message with a new offset can arrive. If a
-    /// power cut removed that message but not the next one, the log would not show that the next one is new.
+    /// Records on disk that the topics are being deleted. This must happen before their queue offsets restart at 0.
+    /// That restart is the only sign of the deletion in the log, so if a power cut lost the first new message but kept
+    /// the second, recovery could not tell that the second is new.
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();
@@ -500,7 +504,7 @@ impl Store {
         Ok(deleted)
     }
 
-    /// The state in which recovery found the log and the journal.
+    /// The state of the log, and of the broker's metadata records in it, before recovery changed anything.
     pub(crate) fn pre_recovery(&self) -> &PreRecoveryState {
         &self.pre_recovery
     }
@@ -547,12 +551,12 @@ impl Store {
 
 /// Keeps new messages from reusing the queue offsets of messages in the corrupt ranges that recovery has found.
 fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
-    let holes_end = log_store
+    let corruption_end = log_store
         .damage()
         .ranges()
         .last()
-        .map_or(0, |hole| hole.to.get());
-    let rebuilt = queues.finish_recovery(holes_end, log_store.log().max_offset().get())?;
+        .map_or(0, |range| range.to.get());
+    let rebuilt = queues.finish_recovery(corruption_end, log_store.log().max_offset().get())?;
     add(&log_store.log().check_counters.rebuilt_queues, rebuilt);
     log_store.with_queue_offsets(|offsets| {
         queues

@@ -9,11 +9,12 @@ use std::time::Duration;
 use minimq_protocol::internal::member_health::SyncTimes;
 use parking_lot::Mutex;
 
-/// A sync is overdue only after the time that its bytes need on a disk that writes 10 MB/s.
+/// A sync is expected to take this long per byte, as on a disk that writes 10 MB/s. After that it is overdue.
 const NANOS_PER_BYTE: u64 = 100;
-/// Syncs that start within this time are summed up together, since there may be thousands a second.
+/// Syncs that start within this time are aggregated in one bucket, since there may be thousands a second.
 const BUCKET_WIDTH: Duration = Duration::from_millis(250);
-/// [`SyncTimes`] cover at least this time and this number of syncs, so that a short stall does not decide them.
+/// The reported [`SyncTimes`] cover at least `MIN_WINDOW` and `MIN_SYNCS` syncs, so that one short stall does not
+/// dominate them.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
 /// Older syncs say nothing about the disk now.
@@ -26,7 +27,7 @@ pub struct SyncMonitor(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// When each running sync should have ended.
-    running: Vec<Duration>,
+    running_deadlines: Vec<Duration>,
     /// The oldest first.
     buckets: VecDeque<Bucket>,
 }
@@ -53,21 +54,21 @@ impl SyncMonitor {
     /// Records the start of a sync of `bytes` bytes.
     pub fn start(&self, now: Duration, bytes: u64) -> RunningSync {
         let due = now + Duration::from_nanos(bytes.saturating_mul(NANOS_PER_BYTE));
-        self.0.lock().running.push(due);
+        self.0.lock().running_deadlines.push(due);
         RunningSync { start: now, due }
     }
 
-    /// Records that a sync of the log has ended after `time`.
-    pub fn finish(&self, sync: RunningSync, time: Duration) {
-        let (start, now) = (sync.start, sync.start + time);
+    /// Records that a sync has ended, and that it took `duration`.
+    pub fn finish(&self, sync: RunningSync, duration: Duration) {
+        let (start, now) = (sync.start, sync.start + duration);
         self.finish_untimed(sync);
         let buckets = &mut self.0.lock().buckets;
         match buckets.back_mut() {
             Some(last) if start < last.start + BUCKET_WIDTH => {
                 last.end = now;
                 last.syncs += 1;
-                last.total += time;
-                last.min = last.min.min(time);
+                last.total += duration;
+                last.min = last.min.min(duration);
             }
             _ => {
                 buckets.retain(|bucket| bucket.end + MAX_AGE >= now);
@@ -75,8 +76,8 @@ impl SyncMonitor {
                     start,
                     end: now,
                     syncs: 1,
-                    total: time,
-                    min: time,
+                    total: duration,
+                    min: duration,
                 });
             }
         }
@@ -85,23 +86,24 @@ impl SyncMonitor {
     /// Ends a sync without recording its duration. For work that blocks the log's syncs, but says nothing about how
     /// long they take.
     pub(crate) fn finish_untimed(&self, sync: RunningSync) {
-        let running = &mut self.0.lock().running;
+        let running = &mut self.0.lock().running_deadlines;
         if let Some(index) = running.iter().position(|due| *due == sync.due) {
             running.swap_remove(index);
         }
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        !self.0.lock().running.is_empty()
+        !self.0.lock().running_deadlines.is_empty()
     }
 
     /// How long the oldest running sync is overdue.
     pub fn stall(&self, now: Duration) -> Duration {
-        let oldest = self.0.lock().running.iter().copied().min();
+        let oldest = self.0.lock().running_deadlines.iter().copied().min();
         oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
     }
 
-    /// The median and the minimum duration of the recent syncs. `None` if there were too few.
+    /// The typical duration of the recent syncs (the median of the buckets' means), and the minimum. `None` if there
+    /// were too few.
     pub fn times(&self, now: Duration) -> Option<SyncTimes> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;

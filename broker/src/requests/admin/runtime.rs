@@ -12,7 +12,7 @@ use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 use minimq_protocol::{Command, name, version};
-use minimq_store::internal::{all_counters, room_below_watermark};
+use minimq_store::internal::{all_counters, room_below_disk_limit};
 use minimq_store::io::Space;
 
 use crate::config::WhenAlone;
@@ -234,7 +234,7 @@ impl StatsTable {
     /// Adds what tools need to tell how long the free space lasts.
     fn add_log_growth(&mut self, broker: &Broker) {
         let (store, config) = (&broker.store, broker.config.get());
-        if let Some(room) = room_below_watermark(store) {
+        if let Some(room) = room_below_disk_limit(store) {
             self.put(DISK_ROOM, room);
         }
         self.put(DELETES_EARLY, config.store.clean_file_forcibly_enable);

@@ -48,7 +48,7 @@ pub struct AppendMessage<'a> {
     pub body: &'a [u8],
     /// Properties text. The store removes `__CRC32#` from it, and adds its own.
     pub properties: &'a [u8],
-    /// More properties, appended with one separator: in a batch, those of the request.
+    /// More properties, which are stored after `properties`. In a batch, these are the properties of the whole request.
     pub appended_properties: &'a [u8],
     /// Whether this message belongs to the same client batch as the previous one. The messages of a batch are stored in
     /// one file, one after the other, with the same store time and consecutive queue offsets. If one is refused, all
@@ -90,8 +90,9 @@ pub(crate) struct PreparedMessage {
     pub(crate) body_hash: BodyHash,
     /// The properties to store instead of the message's, if those contain the checksum property of another record.
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
-    /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
-    /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
+    /// What the dispatcher, which builds the consume queues, needs from the properties, so that it need not parse the
+    /// record. `None` if the message was refused, or if the dispatcher has to parse the record anyway (delayed
+    /// messages).
     pub(crate) digest: Option<PropertiesDigest>,
     pub(crate) refused: Option<AppendError>,
 }
@@ -108,14 +109,14 @@ impl AppendMessage<'_> {
     pub(crate) fn prepare(&self, limits: Limits) -> PreparedMessage {
         let cleaned_properties = self.properties_without_checksum();
         let message = self.with_properties(cleaned_properties.as_ref());
-        match message.check(limits) {
+        match message.validated_len(limits) {
             Err(refused) => PreparedMessage {
                 refused: Some(refused),
                 ..PreparedMessage::default()
             },
             Ok(len) => {
-                // The body CRC does not affect lengths, so 0 stands in. `BLANK_LEN` bytes stay free for the file's end
-                // mark.
+                // The body CRC does not affect lengths, so pass 0 for it. The record must leave `BLANK_LEN` bytes of a
+                // file free, for the blank record that ends the file.
                 let checksum_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
                 PreparedMessage {
                     len: len + checksum_len,
@@ -165,23 +166,28 @@ impl AppendMessage<'_> {
     }
 
     /// Validates the message, and returns the length of its record without the checksum property.
-    fn check(&self, limits: Limits) -> Result<usize, AppendError> {
-        let (body, topic) = (self.body.len(), self.topic.len());
-        if body > limits.max_message_size {
+    fn validated_len(&self, limits: Limits) -> Result<usize, AppendError> {
+        let (body_len, topic_len) = (self.body.len(), self.topic.len());
+        if body_len > limits.max_message_size {
             return Err(AppendError::BodyTooLong {
-                len: body,
+                len: body_len,
                 max: limits.max_message_size,
             });
         }
-        if topic == 0 || topic > MAX_TOPIC_LEN || memchr::memchr(0, self.topic.as_bytes()).is_some()
+        if topic_len == 0
+            || topic_len > MAX_TOPIC_LEN
+            || memchr::memchr(0, self.topic.as_bytes()).is_some()
         {
-            return Err(AppendError::TopicIllegal { len: topic });
+            return Err(AppendError::TopicIllegal { len: topic_len });
         }
-        let properties = joined_len(self.properties, self.appended_properties);
-        if properties > MAX_PROPERTIES_LEN {
-            return Err(AppendError::PropertiesTooLong { len: properties });
+        let properties_len = joined_len(self.properties, self.appended_properties);
+        if properties_len > MAX_PROPERTIES_LEN {
+            return Err(AppendError::PropertiesTooLong {
+                len: properties_len,
+            });
         }
-        // Recovery would mistake such properties for a write that a crash has interrupted.
+        // Refuse properties that look like a torn write (invalid UTF-8, or certain zero bytes). Recovery would take
+        // their record for one that a crash has interrupted.
         if is_torn(self.properties)
             || (!self.appended_properties.is_empty() && is_torn(self.appended_properties))
         {

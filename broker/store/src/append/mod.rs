@@ -2,19 +2,21 @@
 //!
 //! Limits, lengths and body checksums are computed before the append lock is taken ([`message`]). Under the lock, for
 //! at most 64 messages or 256 KiB, each message gets its queue offset, and its record is written to its final position
-//! and checksummed. Then the *published* end, up to which readers see the log, is moved once. Nothing there waits for a
-//! disk: another thread prepares files and pages (`commit_log::preallocator`). If they are not ready, the caller gets a
-//! [`RoomTicket`] to wait with. There is no allocation per message or batch once the scratch memory has grown.
+//! and checksummed. Then the records are *published* together: the end up to which readers see the log is advanced.
 //!
-//! The `Gate` decides whether the store accepts appends at all. The *journal* is the broker's own state, kept as
-//! records in the log.
+//! An append does not wait for the disk. Another thread (`commit_log::preallocator`) creates files and prepares their
+//! memory pages in advance. If it is behind, there is no *room*, and the caller gets a [`RoomTicket`] on which to wait
+//! before it retries. There is no allocation per message or batch once the scratch memory has grown.
+//!
+//! The `Gate` decides whether the store accepts appends at all. The *journal* is the broker's metadata (topics, groups,
+//! offsets), stored as records in this same log.
 //!
 //! A *unit* is stored or refused as a whole: one message, or one client batch. An *end mark* is the blank record of
 //! `BLANK_LEN` bytes that closes a full file. The *spare* is the preallocated next file.
 //!
 //! Lock order: the append lock, then the preallocator's state, then the log's file list. None of them is held during
-//! I/O, with one exception: on file systems where messages are written by system calls (`io::real`), the append lock
-//! is.
+//! I/O, with one exception: on file systems where records are written with system calls instead of through a memory map
+//! (`io::real`), the write happens under the append lock.
 
 mod current;
 pub mod message;
@@ -64,7 +66,7 @@ pub enum Appended {
     Waiting(RoomTicket),
 }
 
-/// Who notifies the threads that follow the log.
+/// Who wakes the background threads that wait for new records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notify {
     /// The append itself.
@@ -117,7 +119,8 @@ struct State {
     current: Option<ActiveFile>,
     queues: QueueOffsets,
     lock_acquisitions: u64,
-    /// The records written under the present lock, for dispatch and index.
+    /// The records written since the lock was taken. They are cached for the threads that build consume queues and
+    /// index.
     written: Vec<RecentRecord>,
     /// The length of the last append for which the disk had no room.
     refused_len: usize,
@@ -273,8 +276,8 @@ impl Appender {
     ) -> LockedAppend {
         let mut guard = self.state.lock();
         if self.check_admission(author).is_err() {
-            // The gate was closed while this thread waited for the lock. `Appender::quiesced_end` relies on this second
-            // check.
+            // The gate was closed while this thread waited for the lock. Append nothing, because `quiesced_end` may
+            // already have reported the log's final end. The caller's loop then refuses the messages.
             return LockedAppend::Done(0);
         }
         let state = &mut *guard;
@@ -299,11 +302,11 @@ impl Appender {
             else {
                 break;
             };
-            let len = fit_into_file(unit_prepared, self.log.file_size() as usize);
-            let full =
+            let len = len_after_fitting_to_file(unit_prepared, self.log.file_size() as usize);
+            let exceeds_lock_limit =
                 stored + unit_size > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
             // All messages stored under one lock must be in the same file.
-            if stored > 0 && (full || !state.fits(len)) {
+            if stored > 0 && (exceeds_lock_limit || !state.fits(len)) {
                 break;
             }
             match self.append_unit(
@@ -455,8 +458,9 @@ impl Appender {
         UnitOutcome::Stored
     }
 
-    /// Makes sure that `len` bytes and an end mark fit into ready pages of the current file. Starts the next file if
-    /// this one is too full. Otherwise returns the reason, or `None` if there will be room soon.
+    /// Makes sure that `len` bytes and an end mark fit into prepared pages of the current file. Starts the next file if
+    /// this one is too full. `Err(None)` means that the preallocator is still working, so the caller should wait;
+    /// `Err(Some(_))` means that the append is refused.
     fn ensure_room(
         &self,
         state: &mut State,
@@ -503,7 +507,8 @@ impl Appender {
             }
             Author::Journal { .. } => (0, 0),
         };
-        // Refuse an append into the headroom only if creating the next file has failed, not while it is in progress.
+        // The append would use the journal's headroom at the end of the file, and creating the next file has failed.
+        // While that file is merely not ready yet, the append may go ahead.
         if current.writer.room() < len + headroom
             && let Err(refusal @ Some(_)) = self.preallocator.check_spare(current.file.end())
         {
@@ -549,8 +554,8 @@ impl Appender {
     fn roll(&self, state: &mut State) -> Result<(), Option<Arc<Refusal>>> {
         let base = match &mut state.current {
             Some(current) => {
-                // Right after startup no pages are ready: the preallocator has yet to zero them, which would overwrite
-                // the end mark.
+                // The end mark needs a prepared page too. Right after startup the preallocator has yet to zero the
+                // pages, and would overwrite a mark written before that.
                 self.check_pages_ready(current, BLANK_LEN)?;
                 self.preallocator.check_spare(current.file.end())?;
                 current.end_file()?;
@@ -558,7 +563,8 @@ impl Appender {
             }
             None => {
                 let end = self.log.max_offset().get();
-                // A slave's empty log may start at any file boundary. Fix its start here.
+                // The log has no file yet. On a slave it may start at any file boundary, so tell the preallocator
+                // where.
                 self.preallocator.begin_at(end);
                 end
             }
@@ -614,9 +620,9 @@ enum UnitOutcome {
     NoRoom,
 }
 
-/// Returns the total length of the unit's records. If they do not fit into one file, their checksum properties are
-/// dropped first.
-fn fit_into_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
+/// Returns the total length of the unit's records. If they would not fit into one file, first drops the optional
+/// property with each record's checksum.
+fn len_after_fitting_to_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
     let len = |unit: &[PreparedMessage]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
     if len(unit) + BLANK_LEN > file_size {
         for prepared in unit.iter_mut() {

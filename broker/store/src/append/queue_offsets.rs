@@ -16,7 +16,7 @@ pub(crate) struct QueueOffsets {
     topics: HashMap<Box<str>, usize>,
     offsets: Vec<TopicOffsets>,
     /// The last topic that was looked up, and its index. Consecutive messages often have the same topic.
-    last: Option<(String, usize)>,
+    last_lookup: Option<(String, usize)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,7 @@ struct TopicOffsets {
     sparse: HashMap<i32, i64>,
 }
 
-/// Whether a message with these flags gets a queue offset. Prepared and rolled-back ones do not.
+/// Whether a message with these flags gets a queue offset. Prepared and rolled-back transactional messages do not.
 pub(crate) fn has_queue_offset(sys_flag: i32) -> bool {
     matches!(transaction(sys_flag), TRANSACTION_NONE | TRANSACTION_COMMIT)
 }
@@ -33,7 +33,7 @@ pub(crate) fn has_queue_offset(sys_flag: i32) -> bool {
 impl QueueOffsets {
     /// The next offset of a queue, for reading and changing. Allocates only for a new queue.
     pub(crate) fn next_mut(&mut self, topic: &str, queue_id: i32) -> &mut i64 {
-        let topic_index = match &self.last {
+        let topic_index = match &self.last_lookup {
             Some((last, topic_index)) if last == topic => *topic_index,
             _ => self.topic_index(topic),
         };
@@ -60,13 +60,13 @@ impl QueueOffsets {
             }
         };
         // Reuse the allocation of the previously cached name.
-        match &mut self.last {
+        match &mut self.last_lookup {
             Some((last, last_index)) => {
                 last.clear();
                 last.push_str(topic);
                 *last_index = topic_index;
             }
-            None => self.last = Some((topic.into(), topic_index)),
+            None => self.last_lookup = Some((topic.into(), topic_index)),
         }
         topic_index
     }
@@ -88,7 +88,7 @@ impl QueueOffsets {
         })
     }
 
-    /// The names of all topics, also of those that were removed.
+    /// The names of all topics, including those that `forget_topic` has reset.
     pub(crate) fn topics(&self) -> Vec<String> {
         self.topics.keys().map(|topic| topic.to_string()).collect()
     }
@@ -121,14 +121,14 @@ impl QueueOffsets {
         *next = offset.max(*next);
     }
 
-    /// Removes a topic. Its queues start at 0 again.
+    /// Resets a topic, so that its queues start at 0 again. Its name stays in the table.
     pub(crate) fn forget_topic(&mut self, topic: &str) {
         if let Some(topic_index) = self.topics.get(topic) {
             self.offsets[*topic_index] = TopicOffsets::default();
         }
     }
 
-    /// Removes one queue.
+    /// Resets one queue, so that it starts at 0 again.
     pub(crate) fn forget_queue(&mut self, topic: &str, queue_id: i32) {
         if self.get(topic, queue_id).is_some() {
             *self.next_mut(topic, queue_id) = 0;

@@ -25,7 +25,7 @@ use crate::error::{AppendError, Refusal, ReplicaError};
 use crate::offset::PhysicalOffset;
 use crate::recent_records::RecentRecord;
 
-/// Result of appending bytes that may end anywhere in a record.
+/// Result of appending raw bytes, which need not end at a record boundary.
 #[derive(Debug)]
 #[must_use = "bytes may be left over"]
 pub enum ReplicaAppended {
@@ -34,7 +34,8 @@ pub enum ReplicaAppended {
         /// The log's end now.
         end: PhysicalOffset,
     },
-    /// No bytes were appended, because memory pages are not ready yet.
+    /// No bytes were appended, because the preallocator thread has not prepared the file's pages yet. The caller can
+    /// wait for that with the ticket.
     Waiting(RoomTicket),
     /// No bytes were appended, because the log ends at another offset.
     WrongPlace {
@@ -61,8 +62,9 @@ impl ReplicaAppended {
     }
 }
 
-/// How many of these bytes form complete records and end marks. Reads only their heads. Bytes that are neither also
-/// count, so that [`crate::LogStore::append_records`] reports what is wrong with them.
+/// The length of the longest prefix of `bytes` that consists of complete records and end marks, judging by their size
+/// and magic fields. If it meets an invalid header, returns the full length, so that
+/// [`crate::LogStore::append_records`] gets those bytes and reports the error.
 #[must_use]
 pub fn whole_len(bytes: &[u8]) -> usize {
     let mut whole = 0;
@@ -104,7 +106,8 @@ impl<'a> FileChunk<'a> {
             match classify(rest, at, file_end, VerifyBody::Crc) {
                 Step::Record(record) => {
                     len += record.size();
-                    // A master leaves room for an end mark after each record, so its files must have another size.
+                    // The record leaves no room for an end mark in the local file. A master always leaves that room, so
+                    // its files must have a different size.
                     if at + (record.size() + BLANK_LEN) as i64 > file_end {
                         return Err(size_mismatch);
                     }
@@ -122,7 +125,7 @@ impl<'a> FileChunk<'a> {
                         reason,
                     });
                 }
-                // An end mark that does not match the rest of the local file.
+                // An end mark whose size does not reach exactly to the end of the local file.
                 Step::Nothing { .. } if read_i32(rest, MAGIC_AT) == Some(MAGIC_BLANK) => {
                     return Err(size_mismatch);
                 }
@@ -132,6 +135,7 @@ impl<'a> FileChunk<'a> {
                         reason,
                     });
                 }
+                // The bytes end in the middle of a record.
                 Step::CaughtUp => return Err(ReplicaError::CutShort { at: record_offset }),
             }
         }
@@ -177,9 +181,9 @@ impl Appender {
                 .iter()
                 .filter_map(RecentRecord::of_replicated)
                 .collect();
-            let on_written = |queues: &mut QueueOffsets, last| {
+            let on_written = |queues: &mut QueueOffsets, last_timestamp| {
                 self.log.recent_records.add(&mut recent);
-                chunk.update_queue_offsets(queues, last)
+                chunk.update_queue_offsets(queues, last_timestamp)
             };
             if let waiting @ Appended::Waiting(_) =
                 self.append_bytes(at, chunk.bytes, on_written)?.at(at)?
@@ -190,8 +194,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// Appends a *hole*: bytes of one file that are corrupt in the master's log too. They are added to `damage` before
-    /// a reader can see them.
+    /// Appends a *hole*: bytes of one file that are corrupt in the master's log too. They are added to `damage`, the
+    /// list of corrupt ranges, before a reader can see them.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,
@@ -200,7 +204,8 @@ impl Appender {
         state: DamageState,
     ) -> Result<Appended, ReplicaError> {
         let range = at.get()..at.get() + bytes.len() as i64;
-        // If the corrupt record can still be parsed, its queue offset stays in use.
+        // If the corrupt record can still be parsed, advance its queue's next offset, so that its offset is not
+        // assigned again.
         let record = match classify(bytes, range.start, range.end, VerifyBody::Crc) {
             Step::Damaged { record, .. } => record,
             _ => None,
@@ -209,10 +214,10 @@ impl Appender {
             record: record.as_ref().map(DamagedRecord::of),
             ..DamagedRange::without_record(range, "damaged in the master's log")
         };
-        let on_written = |queues: &mut QueueOffsets, last| {
+        let on_written = |queues: &mut QueueOffsets, last_timestamp| {
             damage.add(hole, state);
             record.iter().for_each(|record| queues.advance_past(record));
-            last
+            last_timestamp
         };
         self.append_bytes(at, bytes, on_written)?.at(at)
     }
@@ -249,7 +254,7 @@ impl Appender {
         if at != expected {
             return Ok(ReplicaAppended::WrongPlace { expected });
         }
-        match self.room_for_bytes(state, bytes.len()) {
+        match self.ensure_replica_room(state, bytes.len()) {
             Ok(()) => {}
             Err(None) => return Ok(ReplicaAppended::Waiting(ticket)),
             Err(Some(refusal)) => return Err(AppendError::NoNextFile(refusal)),
@@ -281,8 +286,12 @@ impl Appender {
     }
 
     /// Starts the next file if the current one is full, and makes sure that the pages for the next `len` bytes are
-    /// ready. The error is the reason, or `None` if there will be room soon.
-    fn room_for_bytes(&self, state: &mut State, len: usize) -> Result<(), Option<Arc<Refusal>>> {
+    /// ready. `Err(None)` means that there will be room soon, and `Err(Some(reason))` that there will not.
+    fn ensure_replica_room(
+        &self,
+        state: &mut State,
+        len: usize,
+    ) -> Result<(), Option<Arc<Refusal>>> {
         let has_room = |current: &ActiveFile| current.writer.room() > 0;
         if !state.current.as_ref().is_some_and(has_room) {
             self.roll(state)?;

@@ -21,7 +21,7 @@ pub(crate) struct Descriptor {
 impl Descriptor {
     pub(crate) fn new(file: Arc<dyn DiskFile>, cache: Arc<OpenFiles>, reopen: Reopen) -> Self {
         let id = FileId {
-            owner: cache.new_owner(),
+            sequence_id: cache.new_sequence_id(),
             start: 0,
         };
         cache.insert(id, file);

@@ -1,7 +1,9 @@
 //! One file of the commit log: reading, mapping and syncing it. Offsets are those of the whole log unless stated
 //! otherwise.
 //!
-//! A file that is appended to stays open until all of it is synced, because the kernel may forget a failed write to a closed file.
+//! A file's descriptor may be closed while it is unused, and is reopened on demand, unless it is *pinned*. A file that
+//! is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a closed
+//! file.
 
 use std::fmt;
 use std::io;
@@ -36,7 +38,8 @@ pub(crate) struct LogFile {
     pub(crate) size: i64,
     pub(crate) path: PathBuf,
     descriptor: Arc<Descriptor>,
-    /// Why a sync of messages has failed. Locked during such a sync, because the kernel reports a failure to only one caller.
+    /// The error of a failed `sync_range`, which every later call returns too. The kernel reports a failure to only one
+    /// caller, so the lock is held during the sync: a concurrent one could otherwise appear to succeed.
     sync_failure: Mutex<Option<String>>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
@@ -85,7 +88,8 @@ impl LogFile {
         let _ = self.descriptor.pin();
     }
 
-    /// Log offset up to which the blocks of the file were written, at least with zeros.
+    /// The log offset up to which the file's blocks have been written, with records or with the zeros that the
+    /// preallocator thread writes ahead of appends.
     pub(crate) fn zeroed_to(&self) -> i64 {
         self.zeroed_to.load(Ordering::Acquire)
     }
@@ -125,16 +129,16 @@ impl LogFile {
         }
     }
 
-    /// Syncs at least the range `[from, to)` of log offsets. A sync of the whole file would also write the pages that
-    /// the preallocator has filled with zeros, and make them read-only, so that appends cause page faults there.
+    /// Syncs at least the range `[from, to)` of log offsets. Everything before `from` must be synced already.
     ///
-    /// Everything before `from` must be synced already.
+    /// Syncing the whole file would also write the zeroed pages ahead of the log's end. The kernel write-protects the
+    /// pages that it has written, so later appends would cause page faults there.
     pub(crate) fn sync_range(&self, from: i64, to: i64) -> io::Result<()> {
         let mut failure = self.sync_failure.lock();
         if let Some(reason) = &*failure {
             return Err(io::Error::other(reason.clone()));
         }
-        // A file stays pinned (held open) until it is fully synced, so an unpinned one has nothing to sync.
+        // A file stays pinned until it is fully synced, so an unpinned one has nothing to sync.
         let Some(file) = self.descriptor.pinned() else {
             return Ok(());
         };

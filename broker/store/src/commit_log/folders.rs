@@ -1,5 +1,7 @@
 //! The folders that hold the commit log's files (`MappedFileQueue` of RocketMQ 4.9.8): loads the files at startup,
 //! chooses the folder for a new file, creates files, and computes disk usage.
+//!
+//! All files have the same `size`. Each is named after its `base`, the log offset of its first byte.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use crate::config::StoreConfig;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile, Space};
 
-/// If more of a disk is used than this, in percent, its folder gets no new files while another folder can take them.
+/// A folder whose disk usage exceeds this percentage gets no new files, unless all folders exceed it.
 const AVOID_ABOVE_PERCENT: u64 = 85;
 
 /// The folders of the log.
@@ -21,7 +23,7 @@ pub(crate) struct LogFolders {
 }
 
 impl LogFolders {
-    pub(crate) fn of(config: &StoreConfig) -> Self {
+    pub(crate) fn from_config(config: &StoreConfig) -> Self {
         let read_only = config.read_only_commit_log_store_paths.clone();
         let mut writable = config.commit_log_paths();
         writable.retain(|path| !read_only.contains(path));
@@ -123,15 +125,16 @@ fn log_file(
     LogFile::new(base, size, path, Arc::new(descriptor))
 }
 
-/// Refuses files of another size, and two files for the same offset. `found` has the log offset, length and path of
-/// each file, sorted.
+/// Fails if the files were written with a file size other than `size`, or if two have the same base. `found` holds
+/// (base, length, path) for each file, sorted.
 fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreError> {
     let mut previous: Option<(i64, u64)> = None;
     for (base, len, path) in found {
-        // A crash can leave a short file. But if the next file starts right at its end, the store was made with a
-        // smaller size.
-        let follows_shorter_file =
-            previous.is_some_and(|(at, len)| len < size as u64 && at + len as i64 == *base);
+        // A short file alone is no error, since a crash can leave one. But if the next file starts exactly at its end,
+        // the log was written with a smaller file size.
+        let follows_shorter_file = previous.is_some_and(|(previous_base, len)| {
+            len < size as u64 && previous_base + len as i64 == *base
+        });
         if *len > size as u64 || base % size != 0 || follows_shorter_file {
             let key = "mappedFileSizeCommitLog";
             return Err(StoreError::FileSize {
@@ -141,7 +144,7 @@ fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreErro
                 key,
             });
         }
-        if previous.is_some_and(|(at, _)| at == *base) {
+        if previous.is_some_and(|(previous_base, _)| previous_base == *base) {
             return Err(StoreError::StrayFile {
                 path: path.clone(),
                 reason: "another folder has a file of this name",
@@ -152,14 +155,14 @@ fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreErro
     Ok(())
 }
 
-/// The used part of a disk in percent, rounded up.
+/// The disk usage in percent, rounded up. As in `df`, the space reserved for root does not count as capacity.
 pub(crate) fn used_percent(space: Space) -> u64 {
     let used = space.total.saturating_sub(space.free);
-    let all = used.saturating_add(space.usable);
-    if all == 0 {
+    let capacity = used.saturating_add(space.usable);
+    if capacity == 0 {
         0
     } else {
-        used.saturating_mul(100).div_ceil(all)
+        used.saturating_mul(100).div_ceil(capacity)
     }
 }
 
@@ -188,7 +191,7 @@ pub(crate) fn base_of(name: &str) -> Option<i64> {
     digits.then(|| name.parse().ok()).flatten()
 }
 
-/// Creates a file of zeros with the full size, and syncs it and its name.
+/// Creates a zero-filled file of `size` bytes, and syncs both the file and its folder.
 pub(crate) fn create(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -202,8 +205,8 @@ pub(crate) fn create(
     let created = (|| {
         file.set_len(0)
             .map_err(|error| StoreError::io(path, "empty", error))?;
-        // An allocation that is bound to fail would briefly use up the remaining space, so that writes of queues and
-        // index might fail.
+        // Fail early if the file cannot fit. Attempting the allocation would briefly use up the remaining space, and
+        // concurrent writes to the consume queues or the key index might fail.
         if disk
             .space(folder)
             .is_ok_and(|space| space.total > 0 && space.usable < size as u64)
@@ -240,7 +243,7 @@ mod tests {
         let mut config = StoreConfig::new("/s");
         config.store_path_commit_log = paths.iter().map(PathBuf::from).collect();
         config.read_only_commit_log_store_paths = read_only.iter().map(PathBuf::from).collect();
-        LogFolders::of(&config)
+        LogFolders::from_config(&config)
     }
 
     #[test]

@@ -11,9 +11,10 @@
 //! | `preallocator` | files and pages made ready before they are needed |
 //!
 //! Three offsets describe the log: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up
-//! to here). `append` writes, `flush` syncs, and `recovery` finds the end after a crash. The newest bytes are *hot*:
-//! they are read from the memory mapping. Older, *cold* bytes are read from the files. To *dispatch* a record is to add
-//! it to its consume queue.
+//! to here, also called the max offset). Appending, flushing and recovery are in sibling modules.
+//!
+//! The newest bytes are *hot*: they are read from the memory mapping. Older, *cold* bytes are read from the files.
+//! To *dispatch* a record is to add it to its consume queue.
 
 pub(crate) mod descriptor;
 pub(crate) mod file;
@@ -101,7 +102,7 @@ impl CommitLog {
         Self {
             checkpoint,
             disk,
-            folders: LogFolders::of(config),
+            folders: LogFolders::from_config(config),
             counters,
             check_counters: CheckCounters::default(),
             syncs: SyncMonitor::default(),
@@ -185,8 +186,8 @@ impl CommitLog {
         &self.grown
     }
 
-    /// Notified when [`CommitLog::max_offset`] has increased, for slaves that copy the log. Unlike
-    /// [`CommitLog::grown`], this includes messages that the sender's own thread dispatches.
+    /// Notified whenever [`CommitLog::max_offset`] has increased, for slaves that copy the log. [`CommitLog::grown`] is
+    /// not enough for them: it is skipped when the appending thread dispatches its messages itself.
     #[must_use]
     pub fn extended(&self) -> &Signal {
         &self.extended
@@ -312,7 +313,7 @@ impl CommitLog {
         let buffer = buffer.get_mut(..len).unwrap_or_default();
         file.expect_sequential_reads();
         match Self::read_file(&file, at.get(), buffer, may_wait) {
-            Ok(whole) => Ok(whole.then_some(len)),
+            Ok(is_filled) => Ok(is_filled.then_some(len)),
             Err(error) => Err(StoreError::io(&file.path, "read", error)),
         }
     }
@@ -348,12 +349,13 @@ impl CommitLog {
         if oldest.end() > self.max_offset().get() {
             return Ok(None);
         }
-        // Record the new start first, or recovery after a crash would report the file as lost. A full disk must not
-        // prevent the deletion, though.
+        // Record the new start first, or recovery after a crash would report the file as lost. If that write fails,
+        // delete the file anyway: the disk may be full, and the deletion is what frees it.
         self.checkpoint.set_log_start(next);
         if let Err(error) = self.checkpoint.write() {
             tracing::warn!(%error, "the checkpoint gets the new start of the log later");
         }
+        // Keep a descriptor, so that current readers can go on after the file is unlinked.
         oldest.keep_open();
         self.disk
             .remove_file(&oldest.path)

@@ -7,14 +7,15 @@
 //! append and `ready_until` depends on the load: it is short while few messages arrive, and doubles while appends use
 //! it up quickly.
 //!
-//! With `ASYNC_FLUSH`, pages are filled with zeros and populated for writing. With `SYNC_FLUSH` they are filled with
-//! zeros and synced first: the file system need not change its metadata for blocks that were written once, so a flush
-//! is a single write. This is done to the spare, little by little while the current file is filled, so that no flush of
-//! the current file has to wait for it. Only in the first file after a start, or if messages arrive too quickly, is it
-//! done just before they are appended.
+//! Preparing a page means writing zeros to it and *populating* it: faulting it into the file's mapping.
 //!
-//! Synced zeros save a little time in each flush, but the disk has to write every byte twice. So while flushes are large, pages are
-//! prepared as for `ASYNC_FLUSH`.
+//! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
+//! metadata, so each later flush is a single write. To keep these syncs from delaying flushes of the current file, the
+//! spare is zeroed in advance, step by step as the current file fills. Zeros are synced in the current file only if it
+//! is the first after a start, or if messages arrive too quickly.
+//!
+//! Synced zeros make the disk write every byte twice, which pays off only for small flushes. So while flushes are
+//! large, the zeros are not synced, as with `ASYNC_FLUSH`.
 //!
 //! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
 
@@ -63,7 +64,8 @@ enum SpareStep {
     NotNeeded { free_file_count: i64 },
 }
 
-/// The state of the preallocator that an append saw. Waiting with it cannot miss a later change.
+/// The version of the preallocator's state that an append saw before it found no room. Waiting with the ticket returns
+/// at once if the state has changed since, so no wake-up is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomTicket(u64);
 
@@ -78,6 +80,7 @@ pub(crate) struct PreallocatedFile {
 #[derive(Debug)]
 pub(crate) struct Preallocator {
     log: Arc<CommitLog>,
+    /// Makes the store refuse writes after a failed sync.
     gate: Arc<Gate>,
     min_ahead_bytes: i64,
     max_ahead_bytes: i64,
@@ -117,8 +120,8 @@ impl State {
         self.next_base.filter(|_| self.spare.is_none())
     }
 
-    /// Checks that the next file exists and starts at `base`. Otherwise returns the reason, or `None` if it is being
-    /// created.
+    /// Checks that the spare exists and starts at log offset `base`. `Err(None)` means that it is still being created,
+    /// and `Err(Some(reason))` that creating it has failed.
     fn check_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         let starts_at_base = |spare: &PreallocatedFile| spare.file.base == base;
         if self.spare.as_ref().is_some_and(starts_at_base) {
@@ -199,8 +202,8 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Checks that pages up to `end` are ready. Otherwise requests them, and returns the reason, or `None` if they are
-    /// being prepared.
+    /// Checks that pages up to `end` are ready, and requests them if not. `Err(None)` means that they are being
+    /// prepared, and `Err(Some(reason))` that preparing them has failed.
     pub(crate) fn check_ready(&self, end: i64) -> Result<(), Option<Arc<Refusal>>> {
         if end <= self.ready_until.load(Ordering::Acquire) {
             return Ok(());
@@ -217,8 +220,7 @@ impl Preallocator {
         }
     }
 
-    /// Checks that the next file exists and starts at `base`. The error is the reason, or `None` if the file is being
-    /// created.
+    /// Checks that the spare exists and starts at `base`. The errors are those of `State::check_spare`.
     pub(crate) fn check_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         self.state.lock().check_spare(base)
     }
@@ -450,7 +452,7 @@ impl Preallocator {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
-    /// Whether zeros go to the disk before messages do.
+    /// Whether pages are currently prepared with synced zeros.
     fn syncs_zeros(&self) -> bool {
         self.log.is_sync_flush() && self.log.average_flush_bytes() < LARGE_FLUSH
     }
@@ -474,12 +476,12 @@ impl Preallocator {
         if from >= file.end() || from - file.base > used.saturating_add(self.max_ahead_bytes) {
             return Ok(false);
         }
-        self.zero(&file, (from + SYNCED_STEP).min(file.end()))?;
+        self.zero_and_sync(&file, (from + SYNCED_STEP).min(file.end()))?;
         Ok(true)
     }
 
     /// Fills a file with zeros up to `to`, except where this was already done, and syncs it.
-    fn zero(&self, file: &LogFile, to: i64) -> Result<(), Refusal> {
+    fn zero_and_sync(&self, file: &LogFile, to: i64) -> Result<(), Refusal> {
         let from = file
             .zeroed_to()
             .max(self.ready_until.load(Ordering::Acquire).min(file.end()));
@@ -488,8 +490,8 @@ impl Preallocator {
         }
         write_zeros(file, from, to)?;
         if let Err(error) = file.open().map_err(refusal_of)?.sync_data() {
-            // The kernel reports a failed write only once. The failure may concern appended messages, whose own sync
-            // would then seem to succeed. So the store must refuse further messages.
+            // The kernel reports a write-back error only once, and this sync has consumed it. If the error concerned
+            // appended messages, their own sync would now wrongly succeed. So the store must refuse further messages.
             return Err((*self.gate.fail(&file.path, format!("sync failed: {error}"))).clone());
         }
         file.set_zeroed_to(to);
@@ -574,7 +576,7 @@ impl Preallocator {
         let to = align_up((from + step).min(target)).min(file.end());
         let range = file.position_of(from) as usize..file.position_of(to) as usize;
         let how = if syncs_zeros {
-            self.zero(&file, to)?;
+            self.zero_and_sync(&file, to)?;
             Populate::Clean
         } else {
             // Write zeros before populating the mapping. For a write, the kernel allocates memory in large pieces; for

@@ -1,7 +1,8 @@
 //! Finds the intact records around a corrupt range of the commit log, where record boundaries are unknown.
 //!
-//! A candidate is an offset with a magic number and a header that states this very offset. A message body can contain
-//! bytes that pass this test, an *imitation*. A *chain* is a run of consecutive intact records.
+//! A *candidate* is an offset with a magic number and a header that states this very offset. A message body can contain
+//! bytes that look like a whole record, an *imitation*. A *chain* is a run of consecutive intact records. An *end mark*
+//! is the blank record that fills the rest of a log file.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -98,27 +99,27 @@ impl RecordSearch {
         Ok(None)
     }
 
-    /// The offset of the first real record after the corruption at `damage_at`. The log is known to reach `known_end`,
+    /// The offset of the first real record after the corruption at `corrupt_at`. The log is known to reach `known_end`,
     /// which is a record boundary. `queued_in` returns the records that the consume queues list in a range.
     ///
-    /// Anyone can compute a checksum, so a body can imitate a chain of records. But such a chain ends within the body.
-    /// So a record counts only if a queue refers to its chain, or if the chain reaches an offset that cannot be inside
-    /// the same body.
-    pub(crate) fn end_of_hole(
+    /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
+    /// body. But such a chain ends within that body. So a record is accepted only if a consume queue refers to its
+    /// chain, or if the chain reaches an offset that cannot be inside the same body.
+    pub(crate) fn end_of_corruption(
         &mut self,
-        damage_at: i64,
+        corrupt_at: i64,
         known_end: i64,
         accepts: impl Fn(&RecordRef<'_>) -> bool,
         queued_in: impl Fn(Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>,
     ) -> Result<Option<i64>, StoreError> {
-        let mut from = damage_at + 1;
+        let mut from = corrupt_at + 1;
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
-            let far_enough = known_end.min(first.start + LONGEST_RECORD as i64);
-            // The record is real if its chain is unbroken up to `far_enough`, or if it begins a file: no body spans
-            // files.
+            let beyond_any_body = known_end.min(first.start + LONGEST_RECORD as i64);
+            // The `else` branch accepts the record: its chain is unbroken up to `beyond_any_body`, or it begins a file,
+            // and no body spans files.
             let Some(chain_end) = self
-                .find_chain_break(first.start..far_enough)?
+                .find_chain_break(first.start..beyond_any_body)?
                 .filter(|_| !begins_file)
             else {
                 return Ok(Some(first.start));
@@ -142,8 +143,8 @@ impl RecordSearch {
             let at = self.scanner.position();
             match self.scanner.step(i64::MAX)? {
                 Step::Record(_) => {}
-                // An end mark (the blank record that closes a file) is real only if zeros follow. After an imitation
-                // comes the rest of the enclosing record.
+                // Only zeros follow a real end mark. Any other byte is the rest of a record whose body imitates an end
+                // mark, so the chain breaks here.
                 Step::EndOfFile => {
                     let rest = self.scanner.peek(at, LONGEST_RECORD)?;
                     return Ok(rest

@@ -1,8 +1,9 @@
 //! Reads and validates the records of the commit log one after the other, for recovery and for dispatch to the consume
 //! queues.
 //!
-//! Recent records are read from the mapped memory, others from the file in large pieces. Not here: what to do about
-//! damage (`recovery`), and how incompletely written properties are recognised (`damage`).
+//! *Hot* (recently appended) records are read from mapped memory, others from the file in large pieces. An *end mark*,
+//! also called a blank, pads the unused rest of a log file. The scanner only reports corruption; the module `recovery`
+//! decides what to do about it.
 
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ pub struct LogScanner {
     source: Source,
     at: i64,
     verify: VerifyBody,
-    /// These records were checked before, so only their lengths are read.
+    /// If set, hot records are assumed to have been validated before, and are only parsed.
     already_checked: bool,
     window: Window,
 }
@@ -164,14 +165,14 @@ impl LogScanner {
             return Ok(Step::CaughtUp);
         }
         let head = self.window.slice(self.at, limit);
-        let in_file = self.window.file_end - self.at;
+        let left_in_file = self.window.file_end - self.at;
         // If the header announces a record that is not fully loaded, load the rest. A size that does not fit into the
         // file is corrupt, and is not loaded.
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
             && let Ok(size) = usize::try_from(size)
             && size > head.len()
-            && size as i64 + BLANK_LEN as i64 <= in_file
+            && size as i64 + BLANK_LEN as i64 <= left_in_file
         {
             self.load(limit, size)?;
         }
@@ -229,16 +230,16 @@ impl LogScanner {
         self.window.slice(range.start, range.end)
     }
 
-    /// Loads at least `want` bytes from the present offset on, or all up to `limit` or the end of the file. Returns
+    /// Loads at least `min_len` bytes from the present offset on, or all up to `limit` or the end of the file. Returns
     /// false if there are none.
-    fn load(&mut self, limit: i64, want: usize) -> Result<bool, StoreError> {
+    fn load(&mut self, limit: i64, min_len: usize) -> Result<bool, StoreError> {
         let at = self.at;
-        // The window suffices if it contains `at`, and has either `want` bytes or all that there are.
+        // The window suffices if it contains `at`, and has either `min_len` bytes or all that there are.
         let enough = |window: &Window| {
             let have = window.end().min(limit) - at;
             window.at <= at
                 && at < window.end()
-                && (have >= want as i64 || window.end() >= limit.min(window.file_end))
+                && (have >= min_len as i64 || window.end() >= limit.min(window.file_end))
         };
         if enough(&self.window) {
             return Ok(true);
@@ -254,7 +255,7 @@ impl LogScanner {
                 if let Some(bytes) = hot {
                     self.window.bytes = WindowBytes::Hot(bytes);
                 } else {
-                    let mut buffer = self.window.take_buffer(want.max(READ_LEN));
+                    let mut buffer = self.window.take_buffer(min_len.max(READ_LEN));
                     let read = log.read_cold(crate::offset::PhysicalOffset(at), &mut buffer, true);
                     // After a failed read, leave the window empty before returning the error.
                     buffer.truncate(read.as_ref().ok().copied().flatten().unwrap_or(0));
@@ -268,7 +269,7 @@ impl LogScanner {
                     return Ok(false);
                 };
                 let left = (file.end().min(limit) - at) as usize;
-                let mut buffer = self.window.take_buffer(want.max(READ_LEN).min(left));
+                let mut buffer = self.window.take_buffer(min_len.max(READ_LEN).min(left));
                 let (len, skipped_block) = file.read_or_zeros(at, &mut buffer)?;
                 if skipped_block {
                     tracing::warn!(path = %file.path.display(), at, "part of the commit log cannot be read");
@@ -292,7 +293,8 @@ impl Window {
             WindowBytes::Hot(_) => Vec::new(),
         };
         if len > buffer.len() {
-            // Without optimisation, `resize` would write each byte in a loop, which takes longer than the read.
+            // Allocate anew: in a debug build, `resize` would zero each byte in a loop, which takes longer than the
+            // read.
             return vec![0; len];
         }
         buffer.truncate(len);

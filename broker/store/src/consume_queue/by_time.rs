@@ -1,10 +1,12 @@
-//! Finds the message of a queue that was stored at a given time, with the same answers as `ConsumeQueue` of RocketMQ
-//! 4.9.8. It returns the nearer of two neighbours, or the earlier one if both are equally near; the first message for
-//! an earlier time, and the last one (not the end) for a later time. If several messages were stored in the same
-//! millisecond, it is the one that the binary search meets.
+//! Finds the offset of the message that was stored nearest to a given time in a queue. The results match `ConsumeQueue`
+//! of RocketMQ 4.9.8:
 //!
-//! 4.9.8 chooses the file by its modification time, which is lost when a store is copied. This uses the store time of
-//! the last message in each file instead.
+//! - Between two messages: the nearer one, or the earlier one on a tie.
+//! - Before all messages: the first message. After all messages: the last message, not the queue's end.
+//! - Several messages in the same millisecond: whichever the binary search finds first.
+//!
+//! The search first selects one of the queue's files. RocketMQ uses the file's modification time, which is lost when a
+//! store is copied. This code uses the store time of each file's last message.
 
 use super::entry::QueueEntry;
 use super::queue::ConsumeQueue;
@@ -14,7 +16,8 @@ use crate::error::StoreError;
 pub(crate) type StoreTimeOf<'a> = dyn FnMut(i64, i32) -> Option<i64> + 'a;
 
 impl ConsumeQueue {
-    /// The queue offset for `timestamp`, or 0 if the queue has no entries. `log_min` is the start of the log.
+    /// The queue offset for `timestamp`. For an empty queue, its minimum offset, or 0 if it never had an entry.
+    /// `log_min` is the first offset of the commit log.
     pub(crate) fn offset_by_time(
         &self,
         timestamp: i64,
@@ -38,7 +41,8 @@ impl ConsumeQueue {
                 }) => time_of(physical_offset, size).map_or(Probe::Unreadable, Probe::StoredAt),
             })
         };
-        // The first file whose last message was stored at or after this time, or the last file.
+        // Binary search for the first file whose last message was stored at or after `timestamp`. Falls back to the
+        // last file.
         let (mut file, mut last_file) = (min / per_file, (max - 1) / per_file);
         while file < last_file {
             let middle = file + (last_file - file) / 2;
@@ -57,7 +61,7 @@ impl ConsumeQueue {
 enum Probe {
     /// Stored at this time.
     StoredAt(i64),
-    /// The record was deleted, or the entry has none.
+    /// The record was deleted, or the entry is a filler: a placeholder that points to no record.
     Gone,
     /// The record should exist but cannot be read.
     Unreadable,
@@ -72,6 +76,7 @@ fn bisect(
     probe: &mut impl FnMut(i64) -> Result<Probe, StoreError>,
 ) -> Result<Option<i64>, StoreError> {
     let (mut low, mut high) = (first, last);
+    // The nearest `(queue offset, store time)` seen on each side of `timestamp`.
     let mut earlier: Option<(i64, i64)> = None;
     let mut later: Option<(i64, i64)> = None;
     while high >= low {

@@ -2,7 +2,7 @@
 //! list (the file `queues`, written at each checkpoint) recorded for them. A *filler* is an entry that occupies a queue
 //! offset without a message.
 //!
-//! Not here: finding the right entries in the log (`read::rebuild`).
+//! The correct entries are computed from the commit log elsewhere, in `read::rebuild`.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -53,21 +53,22 @@ impl ConsumeQueue {
 
     /// Whether retention has deleted the record of an entry. The log starts at `log_min`.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
-        // Retention raises the queue's minimum only some time after it has deleted a log file. So also check the range
-        // between the log start that the queue knows and the actual one.
+        // Retention raises the queue's minimum offset only some time after it has deleted a log file. Until then,
+        // expired entries are those that point between the previous log start and `log_min`.
         let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
             || queue_offset < self.stored_min()
     }
 
-    /// Extends the queue's bounds to cover an intact record that the log has for this queue offset. The record's entry
-    /// may have been mistaken for expired, or may be filler after the last message.
+    /// Called when the log turns out to have an intact record for this queue offset. Widens the queue's minimum offset
+    /// and `physical_end` to include it. They may exclude it because its entry was corrupt and looked expired, or was a
+    /// filler at the queue's end.
     pub(crate) fn extend_to_record(
         &self,
         queue_offset: i64,
         record: &DispatchRecord<'_>,
     ) -> Result<(), StoreError> {
-        // The cleaner must not delete the file meanwhile.
+        // Hold the lock, so that retention cannot delete the entry's file meanwhile.
         let mut writer = self.writer.lock();
         if !writer.empty && self.entry(queue_offset)?.is_some() {
             writer.physical_end = writer.physical_end.max(record.end().get());
@@ -115,23 +116,28 @@ impl ConsumeQueue {
 
     /// Used in recovery. Returns whether the files reach the end that the queue list recorded, and if so marks them as
     /// synced up to there.
-    pub(super) fn confirm_end(&self, listed: QueueEnd) -> Result<bool, StoreError> {
-        if self.max_offset() < listed.next {
+    pub(super) fn confirm_end(&self, recorded_end: QueueEnd) -> Result<bool, StoreError> {
+        if self.max_offset() < recorded_end.next {
             return Ok(false);
         }
         let found = self
-            .last_message(listed.next)?
+            .last_message(recorded_end.next)?
             .and_then(|entry| entry.physical_end());
-        if listed.physical > 0 && found.is_some_and(|found| found != listed.physical) {
+        if recorded_end.physical > 0 && found.is_some_and(|found| found != recorded_end.physical) {
             return Ok(false);
         }
         let mut writer = self.writer.lock();
-        writer.synced = writer.synced.max(listed);
+        writer.synced = writer.synced.max(recorded_end);
         Ok(true)
     }
 
-    /// Used in recovery. Whether the first files are gone, although the log, which starts at `log_min`, may have their messages.
-    pub(super) fn lacks_start(&self, listed_first: i64, log_min: i64) -> Result<bool, StoreError> {
+    /// Used in recovery. Whether the queue now starts later than `listed_first`, the start in the queue list, although
+    /// the missing messages may still be in the log, which starts at `log_min`.
+    pub(super) fn has_lost_first_entries(
+        &self,
+        listed_first: i64,
+        log_min: i64,
+    ) -> Result<bool, StoreError> {
         let first = self.stored_min();
         // The missing messages have certainly expired only if the first remaining entry points to `log_min` or below.
         // Filler has no log offset, so it proves nothing.

@@ -1,7 +1,8 @@
 //! Decides during recovery which records of the commit log get no consume-queue entry, because their topic was deleted.
 //!
-//! This broker records its deletions in the queue list (the file `queues`). A RocketMQ 4.9.8 broker that used the store
-//! records none, so its deletions are inferred from missing queues.
+//! This broker records its deletions in the *queue list* (the file `queues`). The store may also have been used by a
+//! RocketMQ 4.9.8 broker, which records none. Its deletions are inferred: if a record was once *dispatched* (given an
+//! entry in its consume queue) and that queue is now missing, the queue was deleted.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::queue_list::{DeletedTopics, QueueList, TopicsToRebuild};
 use crate::checkpoint::CheckpointContent;
 
 /// Ids of the queues of each topic.
-pub(crate) type QueueNames = HashMap<Box<str>, HashSet<i32>>;
+pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 
 /// The known topic deletions. The default has none, and ignores no record.
 #[derive(Debug, Default)]
@@ -23,17 +24,16 @@ pub(crate) struct Deletions {
     topics_to_rebuild: TopicsToRebuild,
     /// Whether the queue list was corrupt, so that any topic may have an unlisted deletion.
     is_incomplete: bool,
-    /// All records below this log offset had queue entries at some time. If the queue of such a record is missing, it
-    /// was deleted.
-    ever_dispatched: i64,
+    /// All records below this log offset were dispatched at some time.
+    dispatched_below: i64,
     inferred: InferredDeletions,
 }
 
-/// Queues that a 4.9.8 broker has deleted: records had entries in them, but the queues do not exist.
+/// The queues that are taken to have been deleted by a RocketMQ broker.
 #[derive(Debug)]
 enum InferredDeletions {
-    /// All queues except these, which are listed or on disk.
-    AllBut(QueueNames),
+    /// All queues except these, which are in the queue list or on disk.
+    AllBut(QueueIdsByTopic),
     /// All queues of these topics, because a 4.9.8 broker leaves an empty folder for a deleted topic.
     Topics(HashSet<String>),
 }
@@ -45,42 +45,48 @@ impl Default for InferredDeletions {
 }
 
 impl Deletions {
-    /// Uses a list of queues that matches the checkpoint, and the queues on disk.
+    /// Takes the recorded deletions from `queue_list`, which must match `checkpoint`. Any queue that is neither listed
+    /// nor in `on_disk` is inferred to be deleted.
     pub(super) fn from_queue_list(
         checkpoint: &CheckpointContent,
         queue_list: &QueueList,
-        on_disk: QueueNames,
+        on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut known = on_disk;
+        // A lost queue is listed but has no files. It is to be rebuilt, not treated as deleted.
         for lost in queue_list.lost() {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);
         }
         let flushed = checkpoint.flushed_offset.unwrap_or(0);
-        let ever_dispatched = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
+        let dispatched_below = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
         Self {
             deleted: queue_list.deleted().clone(),
             topics_to_rebuild: queue_list.topics_to_rebuild().clone(),
             is_incomplete: queue_list.lacks_deletions,
-            ever_dispatched: flushed.min(ever_dispatched.unwrap_or(0)),
+            dispatched_below: flushed.min(dispatched_below.unwrap_or(0)),
             inferred: InferredDeletions::AllBut(known),
         }
     }
 
-    /// Used after a clean stop of a 4.9.8 broker that left folders of topics without queues. Records below
-    /// `ever_dispatched` had entries in their queues.
-    pub(crate) fn by_empty_folders(topics: Vec<String>, ever_dispatched: i64) -> Self {
+    /// Infers that `topics` were deleted. Used after a clean stop of a RocketMQ broker that left their folders empty.
+    pub(crate) fn by_empty_folders(topics: Vec<String>, dispatched_below: i64) -> Self {
         Self {
-            ever_dispatched,
+            dispatched_below,
             inferred: InferredDeletions::Topics(topics.into_iter().collect()),
             ..Self::default()
         }
     }
 
     /// As `from_queue_list`, but parses the queue list from `text`.
-    pub(crate) fn read(text: &str, checkpoint: &CheckpointContent, on_disk: QueueNames) -> Self {
+    pub(crate) fn read(
+        text: &str,
+        checkpoint: &CheckpointContent,
+        on_disk: QueueIdsByTopic,
+    ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
-        // `false` marks every listed queue as lost, so that `from_queue_list` counts all of them as known.
+        // The closure claims that no queue has files. Every listed queue then appears in `lost()`, from which
+        // `from_queue_list` learns that it exists.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)
@@ -92,12 +98,13 @@ impl Deletions {
         let (topic, at) = (record.topic(), record.physical_offset());
         let deleted_below = self.deleted.get(topic);
         deleted_below.is_some_and(|below| at < *below)
-            || (at + record.size() as i64 <= self.ever_dispatched
+            || (at + record.size() as i64 <= self.dispatched_below
                 && !self.topics_to_rebuild.contains(topic)
                 && self.inferred.contains(topic, record.queue_id()))
     }
 
-    /// Whether the records of a topic that are not ignored may be from before and after its deletion.
+    /// Whether the exact offset of the topic's deletion may be unknown. The records that `is_deleted` lets through may
+    /// then belong to both the deleted topic and its recreation.
     pub(crate) fn may_span_deletion(&self, topic: &str) -> bool {
         self.is_incomplete || self.topics_to_rebuild.contains(topic)
     }

@@ -1,8 +1,10 @@
-//! The extension files of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8), which hold variable-length *units*. If
-//! the tag field of a queue entry contains the address of a unit, the unit has the real tags code, the store time, and
-//! a bloom filter over consumer groups.
+//! The extension files of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8), which hold variable-length *units* of
+//! filter data. The tag field of a queue entry normally has the tags code: a hash of the message's tags, or a delayed
+//! message's delivery time. It can instead have the *address* of a unit: the unit's byte offset with the highest bit
+//! set.
 //!
-//! The broker defines the bits of the filter. `queue` assigns units to entries.
+//! A unit consists of its size (2 bytes), the real tags code (8), the store time (8), the length of the bit map (2),
+//! and the bit map: a bloom filter of the consumer groups whose filters match the message.
 
 use super::segments::Segments;
 use super::{Blocking, ReadError};
@@ -47,7 +49,7 @@ pub struct ExtUnit {
 }
 
 impl ExtUnit {
-    /// Appends the bytes on disk. `None` if the bit map is too long for a unit.
+    /// Appends an encoded unit to `out`, and returns its size. `None` if the bit map is too long for a unit.
     fn encode(
         tags_code: i64,
         store_timestamp: i64,
@@ -105,7 +107,7 @@ impl ExtWriter {
         }
     }
 
-    fn next(&self) -> i64 {
+    fn next_position(&self) -> i64 {
         self.written + self.pending.len() as i64
     }
 
@@ -119,11 +121,11 @@ impl ExtWriter {
         bit_map: &[u8],
     ) -> Option<i64> {
         let size = (UNIT_HEADER_LEN + bit_map.len()) as i64;
-        let left = |next: i64| file_len - next % file_len;
+        let room_in_file = |next: i64| file_len - next % file_len;
         if size > file_len - END_ROOM || size > i64::from(i16::MAX) {
             return None;
         }
-        let rest = left(self.next());
+        let rest = room_in_file(self.next_position());
         // A unit never spans files. If it does not fit, fill this file with the end mark and zeros.
         if size > rest - END_ROOM {
             self.pending
@@ -131,7 +133,7 @@ impl ExtWriter {
             self.pending
                 .resize(self.pending.len() + (rest as usize).saturating_sub(2), 0);
         }
-        let position = self.next();
+        let position = self.next_position();
         let address = Some(address_of(position)).filter(|a| is_address(*a))?;
         ExtUnit::encode(tags_code, store_timestamp, bit_map, &mut self.pending)?;
         Some(address)
@@ -143,7 +145,7 @@ impl ExtWriter {
             return Ok(());
         }
         files.write(self.written, &self.pending)?;
-        self.written = self.next();
+        self.written = self.next_position();
         self.pending.clear();
         self.pending.shrink_to(4096);
         Ok(())
@@ -192,8 +194,8 @@ pub(crate) fn end_of_unit(files: &Segments, address: i64) -> Result<Option<i64>,
     Ok(unit.map(|u| position + (UNIT_HEADER_LEN + u.bit_map.len()) as i64))
 }
 
-/// Finds the end of the last unit by reading all units from the first file on. Needed if none of the queue's last
-/// entries refers to a unit.
+/// Finds the end of the last unit by reading all units in the files that begin at the offsets `starts`. Needed if none
+/// of the queue's last entries refers to a unit.
 pub(crate) fn scan_end(files: &Segments, starts: &[i64]) -> Result<i64, StoreError> {
     let mut end = starts.first().copied().unwrap_or(0);
     let mut bytes = vec![0; files.file_len() as usize];

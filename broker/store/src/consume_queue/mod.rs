@@ -16,7 +16,8 @@
 //! | `deletions` | which records recovery ignores because their topic was deleted |
 //! | `segments` | a byte sequence stored in files of equal length |
 //!
-//! `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides what to delete.
+//! Outside this module, `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides
+//! what to delete.
 
 use std::path::PathBuf;
 
@@ -38,7 +39,7 @@ mod tests;
 mod trim;
 pub(crate) mod usage;
 
-pub(crate) use deletions::{Deletions, QueueNames};
+pub(crate) use deletions::{Deletions, QueueIdsByTopic};
 pub use entry::QueueEntry;
 pub use ext::ExtUnit;
 pub(crate) use queue::WhenFull;
@@ -84,6 +85,7 @@ pub(crate) struct QueueSettings {
     ext: Option<ExtSettings>,
 }
 
+/// The same for the optional extension files, which hold filter data.
 #[derive(Debug, Clone)]
 struct ExtSettings {
     folder: PathBuf,

@@ -1,4 +1,6 @@
-//! A consume queue: the entries of one queue of a topic, in files and, for the last ones, in memory.
+//! A consume queue: the index of one queue of a topic. Each fixed-size entry maps a queue offset to a record in the
+//! commit log; offsets in that log are also called *physical* offsets. Entries are kept in files, and the newest also
+//! in memory.
 //!
 //! A new entry can be read at once, because it is in memory, in the `tail`. It is written to its file together with
 //! others, when there are enough of them or when the store is flushed. With thousands of queues, one write for each
@@ -11,7 +13,8 @@
 //! A *filler* is an entry that occupies a queue offset without a message. An *extension unit* holds optional filter
 //! data of an entry.
 //!
-//! `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list of all queues.
+//! The sibling module `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list
+//! of all queues.
 
 use std::ops::Range;
 use std::path::Path;
@@ -43,7 +46,8 @@ const WRITE_BATCH_ENTRIES: i64 = 64;
 /// How many filler entries are written together.
 const FILLER_BATCH_ENTRIES: i64 = 4096;
 
-/// The largest gap that is filled with filler entries. If more entries are missing, the record is damaged.
+/// The largest gap in queue offsets that is padded with filler entries. A record that would need a larger gap is
+/// considered corrupt.
 pub(super) const MAX_GAP: i64 = 1 << 24;
 
 /// Result of adding a record to a queue.
@@ -92,7 +96,8 @@ pub struct ConsumeQueue {
     pub(super) hidden_below: AtomicI64,
     /// The entries below this queue offset are synced.
     flushed: AtomicI64,
-    /// Whether old bytes after the end were erased since the last flush. After a power cut they could exist again.
+    /// Whether stale bytes after the last entry were erased since the last flush. Until the erasure is synced, a power
+    /// cut could bring them back.
     pub(super) erased: AtomicBool,
     pub(super) writer: Mutex<Writer>,
     tail: Mutex<Tail>,
@@ -118,12 +123,14 @@ pub(super) struct Writer {
     pub(super) ext: ExtWriter,
     /// Record sizes of the entries that recovery has scanned, and of those added since.
     pub(super) sizes: RecordSizes,
-    /// What recovery found, until the queue is truncated.
+    /// The state of the files as recovery found it: where the entries end, and whether stale bytes follow. Kept until
+    /// the queue is truncated.
     pub(super) on_disk: OnDisk,
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// Changes when other entries get the same queue offsets. Then earlier results about them are invalid.
+    /// Incremented whenever the queue is truncated or reset, after which queue offsets may be reused. Lets an operation
+    /// that has released the lock, such as a flush, detect that its result is stale.
     pub(super) generation: u64,
 }
 
@@ -207,9 +214,9 @@ impl ConsumeQueue {
         self.writer.lock().physical_end
     }
 
-    /// Adds an entry. If it already exists, nothing changes, so a record may be dispatched twice. Missing entries
-    /// before it become filler, and so does a damaged record. `bit_map` is stored in the extension unit; it is empty
-    /// if it was not computed.
+    /// Adds an entry for a record. If it already exists, nothing changes, so a record may be dispatched twice. A gap
+    /// before the entry is padded with fillers, and a corrupt record gets a filler too. `bit_map` is the filter bitmap
+    /// for the extension unit; it is empty if it was not computed.
     ///
     /// # Errors
     /// When entries that were pushed before cannot be written; this one was not added then.
@@ -241,7 +248,8 @@ impl ConsumeQueue {
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
-        // An offset below the end can be reused only if no message has this or a later offset.
+        // The record's queue offset lies before the queue's end. Rewinding to it fails if a message already has this or
+        // a later offset.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -263,15 +271,15 @@ impl ConsumeQueue {
         if record.physical_offset.get() < self.low_watermark.load(Ordering::Relaxed) {
             self.hidden_below.store(queue_offset + 1, Ordering::Release);
         }
-        self.add(&mut writer, &entry);
+        self.append_to_tail(&mut writer, &entry);
         Ok(Pushed::Added)
     }
 
-    fn add(&self, writer: &mut Writer, entry: &QueueEntry) {
+    fn append_to_tail(&self, writer: &mut Writer, entry: &QueueEntry) {
         self.tail.lock().bytes.extend_from_slice(&entry.encode());
         writer.next += 1;
-        // Never lower `max`: an empty queue may already have a next offset (`begin_at`), and is then padded from below
-        // it.
+        // Never lower `max`. `begin_at` may have set it on an empty queue, and `pad` then adds fillers from the start
+        // of the file, at offsets below `max`.
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
@@ -279,10 +287,10 @@ impl ConsumeQueue {
     /// of its entry does not overflow.
     fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
         let queue_offset = record.queue_offset.get();
-        let near = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
+        let is_gap_allowed = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
         let addressable =
             (0..i64::MAX / ENTRY_BYTES - self.files.file_len()).contains(&queue_offset);
-        near && addressable && record.physical_offset.get() >= 0 && record.size > 0
+        is_gap_allowed && addressable && record.physical_offset.get() >= 0 && record.size > 0
     }
 
     fn entry_for(
@@ -294,21 +302,23 @@ impl ConsumeQueue {
         if record.damaged {
             return QueueEntry::FILLER;
         }
-        let plain = record.tags_code;
+        let tags_code = record.tags_code;
         // Timed messages get no extension unit: their entries are read often, and no filter needs one.
         let files = self
             .ext_files
             .as_ref()
             .filter(|_| record.topic != TIMER_TOPIC);
-        let address = files.and_then(|files| {
+        let ext_address = files.and_then(|files| {
             writer
                 .ext
-                .push(files.file_len(), plain, record.store_timestamp, bit_map)
+                .push(files.file_len(), tags_code, record.store_timestamp, bit_map)
         });
         QueueEntry {
             physical_offset: record.physical_offset.get(),
             size: record.size,
-            tags_code: address.unwrap_or(plain),
+            // If the entry has an extension unit, the tag field holds the unit's address, and the unit holds the tags
+            // code.
+            tags_code: ext_address.unwrap_or(tags_code),
         }
     }
 
@@ -330,11 +340,11 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Used in recovery. Removes all entries if the last record ends at or below `below`. Returns whether it did.
-    pub(crate) fn reset_if_ends_by(&self, below: i64) -> Result<bool, StoreError> {
+    /// Used in recovery. Removes all entries if the last record ends at or below `log_offset`. Returns whether it did.
+    pub(crate) fn reset_if_ends_by(&self, log_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         // A `physical_end` of 0 means that the queue has no message.
-        let should_reset = !writer.deleted && (1..=below).contains(&writer.physical_end);
+        let should_reset = !writer.deleted && (1..=log_offset).contains(&writer.physical_end);
         if should_reset {
             self.reset(&mut writer)?;
         }
@@ -421,7 +431,7 @@ impl ConsumeQueue {
             );
         }
         while writer.next < to {
-            self.add(writer, &QueueEntry::FILLER);
+            self.append_to_tail(writer, &QueueEntry::FILLER);
             if writer.next - writer.written >= FILLER_BATCH_ENTRIES {
                 self.write_batch(writer, when_full)?;
             }
@@ -485,7 +495,7 @@ impl ConsumeQueue {
         let copied = self
             .tail
             .lock()
-            .copy(writer.written, writer.next, &mut bytes);
+            .try_copy(writer.written, writer.next, &mut bytes);
         debug_assert!(copied, "what is not written is in memory");
         self.files.write(writer.written * ENTRY_BYTES, &bytes)?;
         writer.written = writer.next;
@@ -531,7 +541,7 @@ impl ConsumeQueue {
         // memory.
         let in_memory_from = {
             let tail = self.tail.lock();
-            if tail.copy(from, end, out) {
+            if tail.try_copy(from, end, out) {
                 return Ok(());
             }
             tail.from.clamp(from, end)
@@ -542,7 +552,7 @@ impl ConsumeQueue {
         read?;
         if !out.is_empty() {
             // If the oldest of these entries has left the memory meanwhile, fewer entries are returned.
-            self.tail.lock().copy(in_memory_from, end, out);
+            self.tail.lock().try_copy(in_memory_from, end, out);
         }
         Ok(())
     }
@@ -580,7 +590,8 @@ impl ConsumeQueue {
         self.files.file_len() / ENTRY_BYTES
     }
 
-    /// Whether at least `min_entries` entries are unsynced, or an erasure is.
+    /// Whether a flush is due: at least `min_entries` entries are unsynced, or stale bytes were erased since the last
+    /// flush.
     pub fn has_unflushed(&self, min_entries: i64) -> bool {
         self.erased.load(Ordering::Acquire)
             || self.max_offset() - self.flushed.load(Ordering::Acquire) >= min_entries.max(1)
@@ -595,17 +606,17 @@ impl ConsumeQueue {
         let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end.next);
         // After an erasure, extend the synced range by one byte, so that it includes the file in which the erasure
         // starts.
-        let erased = i64::from(self.erased.load(Ordering::Acquire));
-        if flushed >= max && erased == 0 {
+        let extra_byte = i64::from(self.erased.load(Ordering::Acquire));
+        if flushed >= max && extra_byte == 0 {
             return Ok(());
         }
         if let Some(files) = &self.ext_files {
             let end = self.writer.lock().ext.written();
             let from = self.ext_start(flushed)?.unwrap_or(0);
-            files.sync(from, end + erased)?;
+            files.sync(from, end + extra_byte)?;
         }
         self.files
-            .sync(flushed * ENTRY_BYTES, max * ENTRY_BYTES + erased)?;
+            .sync(flushed * ENTRY_BYTES, max * ENTRY_BYTES + extra_byte)?;
         self.set_flushed(written);
         Ok(())
     }
@@ -676,15 +687,15 @@ impl ConsumeQueue {
         self.writer.lock().deleted
     }
 
-    /// Deletes the files of the queue, unless an entry belongs to a record that ends after `below`. After that,
-    /// nothing can be added to this object. Returns whether the queue was deleted. After an error it still exists,
-    /// but some of its files may be deleted.
+    /// Deletes the files of the queue, unless an entry belongs to a record that ends after the log offset `below`. A
+    /// deleted queue accepts no more entries. Returns whether the queue was deleted. After an error the queue still
+    /// exists, but some of its files may be deleted.
     pub(super) fn delete(&self, below: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         if writer.deleted {
             return Ok(true);
         }
-        // The queue has already started again at 0 with new messages, which must not be deleted.
+        // The queue has newer messages: the topic was created again since its deletion, so the queue must stay.
         if writer.physical_end > below {
             return Ok(false);
         }
@@ -735,8 +746,8 @@ impl Tail {
         }
     }
 
-    /// Copies `[from, to)` if all these entries are in memory.
-    fn copy(&self, from: i64, to: i64, out: &mut Vec<u8>) -> bool {
+    /// Appends the entries `[from, to)` to `out`. Returns false, and copies nothing, unless all are in memory.
+    fn try_copy(&self, from: i64, to: i64, out: &mut Vec<u8>) -> bool {
         let (Ok(first), Ok(last)) = (
             usize::try_from(from - self.from),
             usize::try_from(to - self.from),

@@ -1,20 +1,26 @@
-//! The file `queues` under the root. It lists the queues that existed at the last flush, and the deleted topics. The
-//! fields of a line are separated by tabs. RocketMQ ignores the file.
+//! The file `queues` in the store's root folder. It lists the consume queues that existed at the last flush, so that
+//! recovery can detect missing ones, and the deleted topics, so that recovery does not revive them from the commit log.
+//! RocketMQ ignores the file.
 //!
-//! * Topic, queue id, next queue offset. A listed queue without files is *lost* (somebody deleted its folder). Its
-//!   entries are rebuilt from the commit log, and its offsets continue even if the log has none of its messages. With
-//!   the fourth field `empty`, the queue has no files because all its messages have expired. Otherwise three more
-//!   fields describe its synced entries: the first queue offset, the one after the last, and the end of the last record
-//!   in the log.
-//! * Topic, `deleted`, log offset. Messages of the topic that start below the offset are deleted; later ones belong to
-//!   a new topic of the same name. The line stays as long as the log starts below the offset. If a record of
-//!   the *journal* (the broker's state, kept as records in the log) deleted the topic, that record ends at the offset,
-//!   and a fourth field has the offset of the previous deletion, or 0.
-//! * Topic, `deleting`, log offset. A deletion started when the log ended there: earlier messages are deleted, later
-//!   ones may belong to the old topic or a new one. The line is written before queue offsets restart at 0, and
-//!   `deleted` replaces it.
-//! * `sum` and a checksum. If the checksum is wrong, the deletions come from the journal. Without a journal the file is
+//! A broker may also record deletions in its *journal*, the metadata records in the commit log. Such a deletion is
+//! undone if its record is truncated from the log.
+//!
+//! The lines have tab-separated fields:
+//!
+//! * `TOPIC QUEUE_ID NEXT_OFFSET FIRST END LOG_END`: a queue whose synced entries are `FIRST..END`, and whose last
+//!   synced record ends at log offset `LOG_END`.
+//! * `TOPIC QUEUE_ID NEXT_OFFSET empty`: a queue without files, because all its messages have expired.
+//! * `TOPIC deleted BELOW [PREVIOUS]`: the topic's messages below log offset `BELOW` are deleted; later ones belong to
+//!   a new topic of the same name. The line stays while the log starts below `BELOW`. `PREVIOUS` is present if a
+//!   journal record, ending at `BELOW`, deleted the topic. It is the offset of the topic's previous deletion, or 0.
+//! * `TOPIC deleting FROM`: a deletion started when the log ended at `FROM`. Earlier messages are deleted; later ones
+//!   may belong to the old topic or a new one. The line is written before queue offsets restart at 0, and a `deleted`
+//!   line replaces it.
+//! * `sum CHECKSUM`: if the checksum is wrong, the deletions are taken from the journal. Without a journal the file is
 //!   used anyway, because deleted topics would otherwise reappear.
+//!
+//! A listed queue without files is *lost*. Its entries are rebuilt from the commit log, and its offsets continue at
+//! `NEXT_OFFSET` even if the log has none of its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -42,7 +48,7 @@ pub(super) struct LostQueue {
     pub(super) topic: String,
     pub(super) queue_id: i32,
     /// Offset of the next message.
-    pub(super) max: i64,
+    pub(super) next_offset: i64,
     /// Whether the log is known to have none of its messages.
     pub(super) has_expired: bool,
 }
@@ -55,7 +61,7 @@ pub(super) struct ListedQueue {
     pub(super) extent: DurableExtent,
 }
 
-/// For each deleted topic, the log offset below which its messages are.
+/// For each deleted topic, the log offset below which its messages are deleted.
 pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 
 /// The file and its content.
@@ -146,8 +152,14 @@ impl QueueList {
         for line in text.lines() {
             match parse(line) {
                 Some((topic, ListLine::Deleted { below })) => self.set_deleted(topic, below),
-                Some((topic, ListLine::DeletedByRecord { below, before })) => {
-                    self.set_deleted(topic, before);
+                Some((
+                    topic,
+                    ListLine::DeletedByRecord {
+                        below,
+                        previous_below,
+                    },
+                )) => {
+                    self.set_deleted(topic, previous_below);
                     self.set_deleted_by_record(topic, below);
                 }
                 Some((topic, ListLine::Deleting { from })) => self.begin_deletion(topic, from),
@@ -155,16 +167,16 @@ impl QueueList {
                     topic,
                     ListLine::Queue {
                         id,
-                        max,
+                        next_offset,
                         has_expired,
                         extent,
                     },
-                )) if max > 0 => {
+                )) if next_offset > 0 => {
                     if !has_entries(topic, id) {
                         self.lost.push(LostQueue {
                             topic: topic.to_owned(),
                             queue_id: id,
-                            max,
+                            next_offset,
                             has_expired,
                         });
                     }
@@ -192,9 +204,13 @@ impl QueueList {
             .previous_deletions
             .extract_if(.., |topic, _| is_beyond_end(topic))
             .collect();
-        for (topic, &before) in &undone {
+        for (topic, &previous_below) in &undone {
             // The previous deletion applies again, unless it is beyond the end too. An offset of 0 deletes nothing.
-            let below = if before <= end { before } else { 0 };
+            let below = if previous_below <= end {
+                previous_below
+            } else {
+                0
+            };
             self.deleted.insert(topic.clone(), below);
             self.topics_to_rebuild.insert(topic.clone());
             self.lost.retain(|lost| *lost.topic != **topic);
@@ -229,9 +245,9 @@ impl QueueList {
 
     /// As [`QueueList::set_deleted`], for a deletion that counts only as long as the log has the record that ends at `below`.
     pub(super) fn set_deleted_by_record(&mut self, topic: &str, below: i64) {
-        let before = self.deleted.get(topic).copied().unwrap_or(0);
+        let previous_below = self.deleted.get(topic).copied().unwrap_or(0);
         self.set_deleted(topic, below);
-        self.previous_deletions.insert(topic.into(), before);
+        self.previous_deletions.insert(topic.into(), previous_below);
     }
 
     /// Records that the deletion of a topic starts. Messages below this log offset, all of which must be on disk,
@@ -260,12 +276,14 @@ impl QueueList {
             .retain(|listed| !self.topics_to_rebuild.contains(&*listed.topic));
     }
 
-    /// Called in recovery. Whether to remove a queue, because its topic was deleted or the queue will be rebuilt.
-    /// `clean`: the last shutdown was clean.
-    pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, clean: bool) -> bool {
-        // Filler entries occupy queue offsets without referring to the log. So after a crash, a queue with only filler
-        // may belong to the deleted topic or to a new one, and is rebuilt.
-        let has_only_filler = !clean && queue.max_offset() > 0 && queue.physical_end() == 0;
+    /// Called in recovery. Returns whether to remove a queue, because its topic was deleted or is to be rebuilt. Also
+    /// marks the topic for a rebuild if it is unclear whether the queue predates the deletion.
+    pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, was_clean_shutdown: bool) -> bool {
+        // A queue is matched to the deleted or the recreated topic by the log offset of its last record. Filler entries
+        // (placeholders for queue offsets) have no log offset. So after a crash, a queue with only filler cannot be
+        // matched, and is rebuilt.
+        let has_only_filler =
+            !was_clean_shutdown && queue.max_offset() > 0 && queue.physical_end() == 0;
         if has_only_filler && self.deleted.contains_key(queue.topic()) {
             self.topics_to_rebuild.insert(queue.topic().into());
             return true;
@@ -277,9 +295,9 @@ impl QueueList {
         &self.topics_to_rebuild
     }
 
-    /// Called when the log starts at `min`. Removes deletions that no longer concern any message.
-    pub(super) fn prune_deletions(&mut self, min: i64) {
-        self.deleted.retain(|_, below| *below > min);
+    /// Removes the deletions whose messages have all expired from the log.
+    pub(super) fn prune_deletions(&mut self, log_start: i64) {
+        self.deleted.retain(|_, below| *below > log_start);
         self.previous_deletions
             .retain(|topic, _| self.deleted.contains_key(topic));
     }
@@ -296,18 +314,19 @@ impl QueueList {
     pub(super) fn is_deleted(&self, queue: &ConsumeQueue) -> bool {
         queue.is_deleted()
             || self.deleted.get(queue.topic()).is_some_and(|below| {
-                // A queue in which no entry refers to a record may be a new one whose first messages are corrupt, so it
-                // is kept.
+                // The queue's last record ends at or before the deletion. An end of 0 means that no entry refers to a
+                // record. That is excluded, since the queue may belong to the recreated topic and start with corrupt
+                // messages.
                 (1..=*below).contains(&queue.physical_end())
             })
     }
 
-    /// Adds a queue without usable files. Its next message gets at least the offset `max`.
-    pub(super) fn add_lost(&mut self, topic: &str, queue_id: i32, max: i64) {
+    /// Adds a queue without usable files. Its next message gets at least `next_offset`.
+    pub(super) fn add_lost(&mut self, topic: &str, queue_id: i32, next_offset: i64) {
         self.lost.push(LostQueue {
             topic: topic.to_owned(),
             queue_id,
-            max,
+            next_offset,
             has_expired: false,
         });
     }
@@ -322,17 +341,18 @@ impl QueueList {
 
     /// The queue's line in the file; `None` for an empty queue of a deleted topic.
     fn line_of(&self, queue: &ConsumeQueue) -> Option<String> {
-        let (topic, id, max) = (queue.topic(), queue.queue_id(), queue.max_offset());
+        let (topic, id, next_offset) = (queue.topic(), queue.queue_id(), queue.max_offset());
         if !queue.is_empty() {
             let DurableExtent { first, end } = queue.extent();
             return Some(format!(
-                "{topic}\t{id}\t{max}\t{first}\t{}\t{}\n",
+                "{topic}\t{id}\t{next_offset}\t{first}\t{}\t{}\n",
                 end.next, end.physical
             ));
         }
-        // If the topic was recreated after a listed deletion, the log still has all its messages. So an empty queue
-        // belongs to the deleted topic.
-        (!self.deleted.contains_key(topic)).then(|| format!("{topic}\t{id}\t{max}\t{EMPTY}\n"))
+        // A deletion is listed only while the log reaches back before it, so no message of a recreated topic can have
+        // expired yet. An empty queue must therefore belong to the deleted topic, and is left out.
+        (!self.deleted.contains_key(topic))
+            .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }
 
     /// Writes `queues` and the deleted topics, unless the file already has this content.
@@ -348,7 +368,7 @@ impl QueueList {
         let deleted = self.deleted.iter();
         lines.extend(
             deleted.map(|(topic, below)| match self.previous_deletions.get(topic) {
-                Some(before) => format!("{topic}\t{DELETED}\t{below}\t{before}\n"),
+                Some(previous_below) => format!("{topic}\t{DELETED}\t{below}\t{previous_below}\n"),
                 None => format!("{topic}\t{DELETED}\t{below}\n"),
             }),
         );
@@ -369,7 +389,7 @@ impl QueueList {
 enum ListLine {
     Queue {
         id: i32,
-        max: i64,
+        next_offset: i64,
         has_expired: bool,
         extent: DurableExtent,
     },
@@ -378,7 +398,7 @@ enum ListLine {
     },
     DeletedByRecord {
         below: i64,
-        before: i64,
+        previous_below: i64,
     },
     Deleting {
         from: i64,
@@ -390,17 +410,20 @@ fn parse(line: &str) -> Option<(&str, ListLine)> {
     let (topic, kind, number) = (fields.next()?, fields.next()?, fields.next()?);
     let number = number.parse().ok()?;
     let entry = match kind {
-        DELETED => match fields.next().and_then(|before| before.parse().ok()) {
-            Some(before) => ListLine::DeletedByRecord {
+        DELETED => match fields
+            .next()
+            .and_then(|previous_below| previous_below.parse().ok())
+        {
+            Some(previous_below) => ListLine::DeletedByRecord {
                 below: number,
-                before,
+                previous_below,
             },
             None => ListLine::Deleted { below: number },
         },
         DELETING => ListLine::Deleting { from: number },
         id => ListLine::Queue {
             id: id.parse().ok()?,
-            max: number,
+            next_offset: number,
             has_expired: fields.clone().next() == Some(EMPTY),
             extent: parse_extent(fields).unwrap_or(DurableExtent {
                 first: 0,
@@ -445,7 +468,7 @@ mod tests {
         let lost = LostQueue {
             topic: "Gone".into(),
             queue_id: -1,
-            max: 7,
+            next_offset: 7,
             has_expired: false,
         };
         assert_eq!(queue_list.lost(), [lost]);

@@ -1,8 +1,8 @@
-//! A sequence of bytes divided into files of equal length, each named by the address of its first byte
-//! (`MappedFileQueue` of RocketMQ 4.9.8). Consume queues and their extensions use it. Files are created as sparse
-//! files with their full length, and opened through the shared set of open files.
+//! A sequence of bytes divided into files of equal length (`MappedFileQueue` of RocketMQ 4.9.8). An *address* is an
+//! offset in the whole sequence. Each file is named after its *start*, the address of its first byte.
 //!
-//! Not here: what the bytes mean.
+//! Consume queues and their extension files (extra filter data) are stored this way. Files are created sparse with
+//! their full length, and opened through the store's cache of open files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -75,7 +75,7 @@ impl Segments {
             folder,
             file_len,
             config_key,
-            owner: shared.open_files.new_owner(),
+            owner: shared.open_files.new_sequence_id(),
             shared: Arc::clone(shared),
             folder_dirty: AtomicBool::new(false),
             opened: Mutex::default(),
@@ -139,22 +139,22 @@ impl Segments {
         Ok(files)
     }
 
-    /// As [`Segments::list`], for the start of the store. Also checks the lengths. A file that is too short is extended. One
-    /// that is too long is an error, because the configured size does not fit the store.
+    /// As [`Segments::list`], when the store is opened. Also checks the lengths: a file that is too short is extended.
+    /// A file that is too long or misaligned is an error, because the configured file size is not that of the store.
     pub(crate) fn load(&self) -> Result<Vec<i64>, StoreError> {
         let files = self.list_with_lengths()?;
         let len = self.file_len as u64;
-        for (start, found) in &files {
-            if *found > len || start % self.file_len != 0 {
+        for (start, actual_len) in &files {
+            if *actual_len > len || start % self.file_len != 0 {
                 return Err(StoreError::FileSize {
                     path: self.path(*start),
-                    len: *found,
+                    len: *actual_len,
                     expected: len,
                     key: self.config_key,
                 });
             }
         }
-        for (start, _) in files.iter().filter(|(_, found)| *found != len) {
+        for (start, _) in files.iter().filter(|(_, actual_len)| *actual_len != len) {
             self.open_or_create(*start)?;
         }
         Ok(files.into_iter().map(|(start, _)| start).collect())
@@ -162,7 +162,7 @@ impl Segments {
 
     fn id(&self, start: i64) -> FileId {
         FileId {
-            owner: self.owner,
+            sequence_id: self.owner,
             start,
         }
     }
@@ -223,12 +223,12 @@ impl Segments {
         while !bytes.is_empty() {
             let start = self.start_of(address);
             let room = (start + self.file_len - address) as usize;
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
+            let (chunk, rest) = bytes.split_at(room.min(bytes.len()));
             self.open_or_create(start)?
-                .write_all_at(now, (address - start) as u64)
+                .write_all_at(chunk, (address - start) as u64)
                 .map_err(|e| self.error("write", start, e))?;
-            address += now.len() as i64;
-            bytes = later;
+            address += chunk.len() as i64;
+            bytes = rest;
         }
         Ok(())
     }
@@ -284,7 +284,8 @@ impl Segments {
         }
     }
 
-    /// Deletes the file that contains `address` if the disk has lost a part of it. A write to a bad sector would fail too.
+    /// Deletes the file that contains `address` if a part of it is unreadable. Rewriting it in place would not help,
+    /// because a write to a bad sector fails too.
     pub(crate) fn delete_if_unreadable(&self, address: i64) -> Result<(), StoreError> {
         let start = self.start_of(address);
         match self.read(

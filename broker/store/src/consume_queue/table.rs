@@ -2,8 +2,11 @@
 //!
 //! The *queue list* is the file `queues`. It records which queues exist and which topics were deleted, so that recovery
 //! can rebuild lost queues from the commit log without bringing deleted ones back.
-//! The name `read_catalogue` refers to that file too. The *journal* is the broker's own state, kept as records in the
-//! log.
+//! The method `read_catalogue` reads that file.
+//!
+//! The *journal* is the broker's metadata changes, kept as records in the commit log. A topic is deleted *below* a log
+//! offset: records before that offset belong to the deleted topic, and later ones to a new topic of the same name. A
+//! `physical` offset is a commit log offset.
 //!
 //! Not here: what happens inside one queue (`queue`).
 
@@ -18,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::QueueSettings;
 use super::correct::DurableExtent;
-use super::deletions::{Deletions, QueueNames};
+use super::deletions::{Deletions, QueueIdsByTopic};
 use super::queue::ConsumeQueue;
 use super::queue_list::QueueList;
 use super::segments::SegmentIo;
@@ -40,7 +43,7 @@ type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
 #[derive(Debug)]
 pub struct ConsumeQueues {
     settings: QueueSettings,
-    shared: Arc<SegmentIo>,
+    segment_io: Arc<SegmentIo>,
     topics: DashMap<Box<str>, Queues>,
     /// The log offset below which a topic's messages are hidden.
     low_watermarks: DashMap<Box<str>, i64>,
@@ -52,24 +55,24 @@ pub struct ConsumeQueues {
 impl ConsumeQueues {
     /// A table without queues. Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
-        let shared = Arc::new(SegmentIo::new(disk));
+        let segment_io = Arc::new(SegmentIo::new(disk));
         Self {
             settings: QueueSettings::new(config),
-            synced_evictions: shared.open_files.evictions().into(),
-            shared,
+            synced_evictions: segment_io.open_files.evictions().into(),
+            segment_io,
             topics: DashMap::new(),
             low_watermarks: DashMap::new(),
             queue_list: Mutex::new(QueueList::new(&config.store_path_root_dir)),
         }
     }
 
-    /// Loads all queues from disk after a stop, which was `clean` or not. Entries of records below `trusted` are
-    /// certainly on disk. Returns the topics that have a folder without queues.
+    /// Loads all queues from disk. `clean` says whether the last shutdown was clean. The entries of records below the
+    /// log offset `trusted` are known to be on disk. Returns the topics that have a folder without queues.
     ///
     /// # Errors
     /// [`StoreError::FileSize`] when files of another size setting are found, or when the disk fails.
     pub fn load(&self, clean: bool, trusted: i64) -> Result<Vec<String>, StoreError> {
-        let disk = &*self.shared.disk;
+        let disk = &*self.segment_io.disk;
         let folders = |path: &Path| -> Result<Vec<String>, StoreError> {
             let entries = disk
                 .list(path)
@@ -115,7 +118,7 @@ impl ConsumeQueues {
         }
         let mut queues = self.topics.entry(topic.into()).or_default();
         let queue = queues.entry(queue_id).or_insert_with(|| {
-            let mut queue = ConsumeQueue::new(topic, queue_id, &self.settings, &self.shared);
+            let mut queue = ConsumeQueue::new(topic, queue_id, &self.settings, &self.segment_io);
             *queue.low_watermark.get_mut() = self.low_watermark(topic);
             Arc::new(queue)
         });
@@ -189,7 +192,8 @@ impl ConsumeQueues {
             .unwrap_or(0)
     }
 
-    /// Moves back so that records from `physical` on can be added again. Does not change the disk.
+    /// Moves each queue's end back, so that the records from `physical` on can be added again. Does not change the
+    /// disk.
     pub(crate) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
         self.all().iter().try_for_each(|q| q.rewind(physical))
     }
@@ -201,12 +205,13 @@ impl ConsumeQueues {
         let mut queue_list = self.queue_list.lock();
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)
-                .begin_at(lost.max);
+                .begin_at(lost.next_offset);
         }
-        // Write this before the next append. Otherwise a later recovery could assign the new message to a deleted
-        // topic.
+        // A topic may be recorded as deleted below an offset beyond the log's new end. New messages would land below
+        // that offset, and a later recovery would discard them. So lower such offsets, and persist that before the next
+        // append.
         if queue_list.clamp_deletions(physical) {
-            queue_list.write(&*self.shared.disk, &self.all())?;
+            queue_list.write(&*self.segment_io.disk, &self.all())?;
         }
         Ok(())
     }
@@ -219,7 +224,7 @@ impl ConsumeQueues {
     pub fn read_catalogue(&self, clean: bool) -> Result<bool, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
-        let found = queue_list.read(&*self.shared.disk, has_entries)?;
+        let found = queue_list.read(&*self.segment_io.disk, has_entries)?;
         queue_list.complete_interrupted_deletions();
         for lost in queue_list.lost().iter().filter(|lost| !lost.has_expired) {
             tracing::warn!(
@@ -228,7 +233,7 @@ impl ConsumeQueues {
             );
         }
         // Rebuild the queues whose files do not reach the end that the list recorded.
-        self.drop_damaged(&mut queue_list, |queue, listed| {
+        self.discard_damaged_queues(&mut queue_list, |queue, listed| {
             Ok(!queue.confirm_end(listed.end)?)
         })?;
         // Remove the queues of deleted topics, and of topics that will be rebuilt.
@@ -242,14 +247,14 @@ impl ConsumeQueues {
     }
 
     /// Marks the queues whose first files are missing for a rebuild. The log starts at `log_min`.
-    pub(crate) fn check_starts(&self, log_min: i64) -> Result<(), StoreError> {
-        self.drop_damaged(&mut self.queue_list.lock(), |queue, listed| {
-            queue.lacks_start(listed.first, log_min)
+    pub(crate) fn discard_queues_with_lost_start(&self, log_min: i64) -> Result<(), StoreError> {
+        self.discard_damaged_queues(&mut self.queue_list.lock(), |queue, listed| {
+            queue.has_lost_first_entries(listed.first, log_min)
         })
     }
 
     /// Deletes the files of the listed queues that are damaged, so that recovery builds them again.
-    fn drop_damaged(
+    fn discard_damaged_queues(
         &self,
         queue_list: &mut QueueList,
         is_damaged: impl Fn(&ConsumeQueue, DurableExtent) -> Result<bool, StoreError>,
@@ -270,13 +275,14 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The last step of recovery. A queue's last messages may lie in corrupt ranges of the log (holes), which end at
-    /// `holes_end`. Their queue offsets are padded with filler entries, because consumers would skip new messages that
-    /// reused them. Returns how many corrupt queues recovery has found.
+    /// The last step of recovery. A queue's last messages may have been lost in corrupt ranges of the log (holes),
+    /// which end at `holes_end`. If new messages reused their queue offsets, consumers that are already past them would
+    /// skip the new messages. So those offsets are padded with placeholder entries. Returns how many corrupt queues
+    /// recovery has found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
-        // First pad each queue up to the end that its own files had. 0 requests no higher end.
+        // First pad each queue up to the end that its own files had. The argument 0 adds no further minimum.
         for queue in self.all().iter().filter(|queue| is_before_hole(queue)) {
             queue.restore_end(0)?;
         }
@@ -295,7 +301,7 @@ impl ConsumeQueues {
         if is_outdated && queue_list.topics_to_rebuild().is_empty() {
             // Rewrite the list, which promises more entries than the truncated queues have. A failure is harmless:
             // after another crash these queues would only be rebuilt needlessly.
-            let _ = queue_list.write(&*self.shared.disk, &self.all());
+            let _ = queue_list.write(&*self.segment_io.disk, &self.all());
         }
         Ok(queue_list.corrupt_count)
     }
@@ -355,7 +361,7 @@ impl ConsumeQueues {
 
     /// The known deletions, for recovery. The queue list must match `checkpoint`.
     pub(crate) fn deletions(&self, checkpoint: &CheckpointContent) -> Deletions {
-        let mut on_disk = QueueNames::new();
+        let mut on_disk = QueueIdsByTopic::new();
         for queue in self.all() {
             let queues = on_disk.entry(queue.topic().into()).or_default();
             queues.insert(queue.queue_id());
@@ -372,7 +378,7 @@ impl ConsumeQueues {
     pub(crate) fn write_queue_list(&self) -> Result<(), StoreError> {
         self.queue_list
             .lock()
-            .write(&*self.shared.disk, &self.all())
+            .write(&*self.segment_io.disk, &self.all())
     }
 
     /// Calls `visit` with the offset of the next message for each queue.
@@ -424,12 +430,12 @@ impl ConsumeQueues {
         unflushed.retain(|q| q.has_unflushed(min_entries));
         if unflushed.len() <= MAX_INDIVIDUAL_SYNCS {
             unflushed.iter().try_for_each(|q| q.flush())?;
-            // If the cache has closed files, a complete flush also syncs the file system, because a checkpoint will
-            // rely on it. The kernel may forget a failed write to a file that was closed before its sync, but a sync of
-            // the file system still reports it.
-            let has_closed_files =
-                self.shared.open_files.evictions() != self.synced_evictions.load(Ordering::Relaxed);
-            if min_pages == 0 && has_closed_files && self.shared.disk.exists(self.folder()) {
+            // The cache of open files may have closed a file before it was synced, and the kernel may then forget that
+            // a write to it failed. Only a sync of the whole file system still reports the failure. Do that in a
+            // complete flush (`min_pages == 0`), on which a checkpoint will rely.
+            let has_closed_files = self.segment_io.open_files.evictions()
+                != self.synced_evictions.load(Ordering::Relaxed);
+            if min_pages == 0 && has_closed_files && self.segment_io.disk.exists(self.folder()) {
                 self.sync_file_system()?;
             }
             return Ok(());
@@ -447,8 +453,8 @@ impl ConsumeQueues {
     }
 
     fn sync_file_system(&self) -> Result<(), StoreError> {
-        let (folder, evictions) = (self.folder(), self.shared.open_files.evictions());
-        self.shared
+        let (folder, evictions) = (self.folder(), self.segment_io.open_files.evictions());
+        self.segment_io
             .disk
             .sync_all(folder)
             .map_err(|e| StoreError::io(folder, "flush all files of", e))?;
@@ -499,9 +505,9 @@ impl ConsumeQueues {
         topics.iter().for_each(|t| queue_list.cancel_deletion(t));
     }
 
-    /// Deletes the queues of topics, except those with records that end after the topic's offset. The log below that
-    /// offset must be on disk. Returns the number of deleted queues. After that, no older record gets into a queue
-    /// again, not even after a power cut.
+    /// Deletes topics, each given with the log offset below which it is deleted. The log below that offset must be on
+    /// disk. Queues with later records are kept. Afterwards no older record gets into a queue again, not even after a
+    /// power cut. Returns the number of deleted queues.
     pub(crate) fn delete_topics(&self, topics: &[(&str, i64)]) -> Result<usize, StoreError> {
         let mut deleted = Vec::new();
         {
@@ -518,7 +524,7 @@ impl ConsumeQueues {
                 return Ok(0);
             }
             // Write this before the first file is deleted, so that a topic is deleted completely or not at all.
-            queue_list.write(&*self.shared.disk, &self.all())?;
+            queue_list.write(&*self.segment_io.disk, &self.all())?;
         }
         for (topic, below, queues) in &deleted {
             queues.iter().try_for_each(|q| self.delete(q, *below))?;
@@ -531,7 +537,7 @@ impl ConsumeQueues {
 
     /// Syncs the folders of topics.
     fn sync_folders(&self) -> Result<(), StoreError> {
-        let disk = &self.shared.disk;
+        let disk = &self.segment_io.disk;
         for folder in self.folders().filter(|folder| disk.exists(folder)) {
             disk.sync_folder(folder)
                 .map_err(|e| StoreError::io(folder, "flush", e))?;
@@ -553,7 +559,7 @@ impl ConsumeQueues {
         }
         for folder in self.folders().map(|f| f.join(topic)) {
             // The folder may contain files that do not belong to the store.
-            if let Err(error) = self.shared.disk.remove_folder(&folder) {
+            if let Err(error) = self.segment_io.disk.remove_folder(&folder) {
                 tracing::warn!(folder = %folder.display(), %error, "folder of a deleted topic stays");
             }
         }

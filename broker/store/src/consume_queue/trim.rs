@@ -1,5 +1,5 @@
 //! Recovers the end of a consume queue at startup (`ConsumeQueue` of RocketMQ 4.9.8), and moves its start after
-//! retention has deleted commit-log files. `physical` offsets are those of the log. A *filler* is an entry that
+//! retention has deleted commit-log files. `physical_offset` offsets are those of the log. A *filler* is an entry that
 //! occupies a queue offset without a message.
 //!
 //! Recovery has three steps. [`ConsumeQueue::recover`] finds the entries on disk. [`ConsumeQueue::rewind`] moves
@@ -20,7 +20,7 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
 
-/// Recovery starts to search in this many files from the end.
+/// Recovery searches at least this many of the last files for the end of the queue.
 const RECOVERED_FILES: usize = 3;
 
 /// Entries read at a time when walking.
@@ -39,22 +39,28 @@ pub(super) struct OnDisk {
 }
 
 impl ConsumeQueue {
-    /// Finds the entries on disk, up to the first one that was not written or that refers to an earlier record. After
-    /// an unclean stop, later bytes are not reliable. Entries of records below `trusted` are certainly on disk.
+    /// Finds the end of the entries on disk: the first entry that is unwritten, or whose record lies before that of its
+    /// predecessor. After an unclean stop, the bytes after that end are not reliable. The entries of records below the
+    /// log offset `flushed_below` are known to be on disk.
     ///
-    /// If files are missing in the middle, the queue is not usable. It then starts without files, and the result is
-    /// the offset of its next message.
-    pub(super) fn recover(&self, clean: bool, trusted: i64) -> Result<Option<i64>, StoreError> {
+    /// Normally returns `None`. If files are missing in the middle, all files are discarded so that the queue is
+    /// rebuilt from the log, and the queue offset of its next message is returned.
+    pub(super) fn recover(
+        &self,
+        was_clean_stop: bool,
+        flushed_below: i64,
+    ) -> Result<Option<i64>, StoreError> {
         // The byte addresses at which the queue's files start.
         let starts = self.files.load()?;
         if let Some(files) = &self.ext_files {
             files.load()?;
         }
-        let run = contiguous_suffix(&starts, self.files.file_len());
-        let (Some(first), Some(last)) = (run.first(), run.last()) else {
+        let contiguous_starts = contiguous_suffix(&starts, self.files.file_len());
+        let (Some(first), Some(last)) = (contiguous_starts.first(), contiguous_starts.last())
+        else {
             return Ok(None);
         };
-        let scanned_from = self.scan_start(run, trusted)?;
+        let scanned_from = self.scan_start(contiguous_starts, flushed_below)?;
         let (end, sizes) = self.scan(
             scanned_from / ENTRY_BYTES,
             last / ENTRY_BYTES + self.entries_per_file(),
@@ -66,14 +72,14 @@ impl ConsumeQueue {
         writer.on_disk = OnDisk {
             end,
             // A crash may have left bytes after the end. If the end lies before the last file, later files must go too.
-            dirty: !clean || end * ENTRY_BYTES < *last,
+            dirty: !was_clean_stop || end * ENTRY_BYTES < *last,
         };
         drop(writer);
-        if clean {
+        if was_clean_stop {
             // A clean shutdown has synced all entries.
             self.set_flushed(self.write_for_flush()?);
         }
-        if run.len() < starts.len() {
+        if contiguous_starts.len() < starts.len() {
             tracing::warn!(folder = %self.files.folder().display(), from = first, "files missing in a consume queue: it is made again from the log");
             return self.discard_files().map(Some);
         }
@@ -82,18 +88,18 @@ impl ConsumeQueue {
 
     /// The start of the file in which the search for the end begins: the third from the end, or an earlier one if
     /// later entries may not be on disk. A power cut may remove whole files of unsynced entries and keep later ones.
-    fn scan_start(&self, run: &[i64], trusted: i64) -> Result<i64, StoreError> {
-        let mut index = run.len().saturating_sub(RECOVERED_FILES);
+    fn scan_start(&self, contiguous_starts: &[i64], flushed_below: i64) -> Result<i64, StoreError> {
+        let mut index = contiguous_starts.len().saturating_sub(RECOVERED_FILES);
         while index > 0 {
-            let first = self.raw_entry(run[index] / ENTRY_BYTES)?;
-            if first
-                .is_some_and(|e| e.is_written() && !e.is_filler() && e.physical_offset < trusted)
-            {
+            let first = self.raw_entry(contiguous_starts[index] / ENTRY_BYTES)?;
+            if first.is_some_and(|e| {
+                e.is_written() && !e.is_filler() && e.physical_offset < flushed_below
+            }) {
                 break;
             }
             index -= 1;
         }
-        Ok(run[index])
+        Ok(contiguous_starts[index])
     }
 
     /// The offset after the last valid entry in `[from, to)`, and the sizes of the records up to it.
@@ -102,8 +108,8 @@ impl ConsumeQueue {
         let mut end = from;
         let mut physical_end = 0;
         self.walk(from, to, |entry| {
-            let forward = entry.is_filler() || entry.physical_offset >= physical_end;
-            if !entry.is_written() || !forward {
+            let is_in_log_order = entry.is_filler() || entry.physical_offset >= physical_end;
+            if !entry.is_written() || !is_in_log_order {
                 return false;
             }
             physical_end = entry.physical_end().unwrap_or(physical_end);
@@ -147,7 +153,7 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Sets the end after entry `next - 1`.
+    /// Sets the end of the queue, so that the next entry is written at the queue offset `next`.
     fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?
@@ -244,33 +250,34 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// The offset after those entries below `to` that stay if the log ends at `physical`.
-    fn end_after_truncation(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
-        let mut queue_offset = self.first_at_or_after(physical, to)?;
+    /// Where the queue ends if the log is truncated at `physical_offset`. Considers only the entries below the queue
+    /// offset `to`.
+    fn end_after_truncation(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
+        let mut queue_offset = self.first_at_or_after(physical_offset, to)?;
         // If only filler follows, keep it: its queue offsets remain in use.
         if self.next_message(queue_offset, to)?.is_none() {
             queue_offset = to;
         }
-        // Also drop a record that starts before `physical` but ends after it.
+        // Also drop a record that starts before `physical_offset` but ends after it.
         while queue_offset > self.stored_min()
             && self
                 .raw_entry(queue_offset - 1)?
                 .and_then(|e| e.physical_end())
-                > Some(physical)
+                > Some(physical_offset)
         {
             queue_offset -= 1;
         }
         Ok(queue_offset)
     }
 
-    /// Offset of the first entry below `to` whose record is at or after `physical`. Filler belongs to the message
-    /// after it. Returns `to` if there is none.
-    fn first_at_or_after(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
+    /// The queue offset of the first entry below `to` whose record is at or after `physical_offset`, or `to` if there
+    /// is none. A filler is treated like the next message after it.
+    fn first_at_or_after(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
         while low < high {
             let middle = low + (high - low) / 2;
             match self.next_ordered_message(middle..high, to)? {
-                Some((queue_offset, entry)) if entry.physical_offset < physical => {
+                Some((queue_offset, entry)) if entry.physical_offset < physical_offset => {
                     low = queue_offset + 1
                 }
                 _ => high = middle,
@@ -279,23 +286,26 @@ impl ConsumeQueue {
         Ok(low)
     }
 
-    /// Moves back so that records from `physical` on can be added again. Does not change the disk.
-    pub(super) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
+    /// Moves the end back so that the records from `physical_offset` on can be dispatched again. Erases nothing on
+    /// disk.
+    pub(super) fn rewind(&self, physical_offset: i64) -> Result<(), StoreError> {
         self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         writer.on_disk.end = writer.on_disk.end.max(max);
-        let queue_offset = self.first_at_or_after(physical, max)?;
-        // Filler at the very end has no information about its records, but its offsets remain in use.
+        let queue_offset = self.first_at_or_after(physical_offset, max)?;
+        // Rewind only if a message follows. Trailing fillers cannot be matched to log records, and their queue offsets
+        // must stay in use.
         if self.next_message(queue_offset, max)?.is_some() {
             self.resume_at(&mut writer, queue_offset)?;
         }
         Ok(())
     }
 
-    /// Moves the end back to `queue_offset`, unless this or a later offset has a message. Returns whether it did. This
-    /// is needed because a queue whose files were lost continues with its previous offset: if the log was also
-    /// truncated, the master may assign some of these offsets again.
+    /// Moves the end back to `queue_offset`, unless this or a later offset has a message. Returns whether it did.
+    ///
+    /// A queue whose files were lost still continues at its previous end offset. If the log was truncated too, the
+    /// master may assign lower offsets again, and the queue must go back to accept them.
     pub(super) fn try_rewind_to(
         &self,
         writer: &mut Writer,
@@ -314,17 +324,18 @@ impl ConsumeQueue {
         Ok(true)
     }
 
-    /// Removes the entries of records that end after `physical`, the new end of the log, and erases the bytes after
-    /// the end that recovery has found.
-    pub(super) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
+    /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
+    /// bytes after the queue's new end.
+    pub(super) fn truncate(&self, physical_offset: i64) -> Result<(), StoreError> {
         self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
-        let queue_offset = self.end_after_truncation(physical, max)?;
+        let queue_offset = self.end_after_truncation(physical_offset, max)?;
         // The files had more entries than recovery has added again. Remember their end, so that those queue offsets are
         // not reused.
         if writer.on_disk.end > max {
-            writer.next_before_restart = self.end_after_truncation(physical, writer.on_disk.end)?;
+            writer.next_before_restart =
+                self.end_after_truncation(physical_offset, writer.on_disk.end)?;
         }
         let drops_entries = queue_offset < max;
         if drops_entries {
@@ -390,7 +401,7 @@ impl ConsumeQueue {
         {
             self.write_if_room(&mut self.writer.lock())?;
             queue_offset = self.first_at_or_after(log_min, max)?;
-            // Skip only filler, not a corrupt entry: its message may be in the log.
+            // Advance past leading fillers. Stop at a corrupt entry, because its message may still be in the log.
             self.walk(queue_offset, max, |entry| {
                 queue_offset += i64::from(entry.is_filler());
                 entry.is_filler()
@@ -431,10 +442,10 @@ impl ConsumeQueue {
 
 /// The files at the end of the list that follow each other without a gap.
 fn contiguous_suffix(starts: &[i64], file_len: i64) -> &[i64] {
-    let breaks = starts
+    let last_gap = starts
         .windows(2)
         .rposition(|w| matches!(w, [a, b] if *b != a + file_len));
-    &starts[breaks.map_or(0, |at| at + 1)..]
+    &starts[last_gap.map_or(0, |at| at + 1)..]
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
-//! Persists the list of corrupt commit-log ranges in two text files. A range either waits to be repaired with a copy
-//! from another broker of the broker set, or is given up for good. RocketMQ ignores the files. Fields are separated by
-//! tabs.
+//! Persists the list of corrupt commit-log ranges in two text files, which RocketMQ ignores. Each has one line per
+//! range, with tab-separated fields, and a checksum line (`sum`).
 //!
-//! | file | a line for each range that | fields |
-//! |---|---|---|
-//! | `damaged` | the consume queues omit | first offset, end offset, topic, queue id, queue offset (`-` if unknown), reason |
-//! | `unrepaired` | waits for a copy, and may lie beyond the end of the log | first offset, end offset |
+//! - `damaged` lists the corrupt ranges that the consume queues omit. Fields: first offset, end offset, topic, queue
+//!   id, queue offset (each of the last three `-` if unknown), reason.
+//! - `unrepaired` lists the ranges that are *waiting* to be repaired with a copy from another replica. They may lie
+//!   beyond the end of the log. Fields: first offset, end offset.
+//!
+//! A range that is in `damaged` but not in `unrepaired` is given up for good.
 
 use std::io;
 use std::ops::Range;
@@ -20,8 +21,8 @@ use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum,
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
-/// The first line of `damaged` while some of its ranges are in `unrepaired`.
-const WAITING: &str = "waiting\n";
+/// The first line of `damaged` while some of its ranges are also in `unrepaired`. It reveals a lost `unrepaired` file.
+const WAITING_MARKER: &str = "waiting\n";
 
 const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
                          have edited the file, remove its line `sum` instead";
@@ -42,15 +43,16 @@ impl DamageFiles {
         let (damaged, unrepaired) = (text(DAMAGED)?, text(UNREPAIRED)?);
         let (damaged, damaged_sum) = split_checksum(&damaged);
         let (unrepaired, unrepaired_sum) = split_checksum(&unrepaired);
-        let refusal =
+        let read_error =
             |name, reason| StoreError::io(root.join(name), "read", io::Error::other(reason));
         match (damaged_sum, unrepaired_sum) {
             // A wrong offset would hide intact records.
-            (ChecksumStatus::Mismatch, _) => Err(refusal(DAMAGED, WRONG_CHECKSUM)),
-            (_, ChecksumStatus::Mismatch) => Err(refusal(UNREPAIRED, WRONG_CHECKSUM)),
-            // Without `unrepaired`, the ranges that wait for a copy would be treated as given up.
-            (_, ChecksumStatus::Missing) if damaged.starts_with(WAITING) => {
-                Err(refusal(UNREPAIRED, INCOMPLETE))
+            (ChecksumStatus::Mismatch, _) => Err(read_error(DAMAGED, WRONG_CHECKSUM)),
+            (_, ChecksumStatus::Mismatch) => Err(read_error(UNREPAIRED, WRONG_CHECKSUM)),
+            // `damaged` says that ranges are waiting, but `unrepaired` is missing or truncated. Continuing would give
+            // those ranges up.
+            (_, ChecksumStatus::Missing) if damaged.starts_with(WAITING_MARKER) => {
+                Err(read_error(UNREPAIRED, INCOMPLETE))
             }
             _ => Ok(Self {
                 damaged: parse_damaged(damaged),
@@ -59,18 +61,19 @@ impl DamageFiles {
         }
     }
 
-    /// Writes what differs from `old`.
+    /// Updates the files, given that `old` is their current content.
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path, old: &Self) -> Result<(), StoreError> {
         let write = |name: &str, lines: String| {
             replace_file(disk, &root.join(name), with_checksum(&lines).as_bytes())
         };
-        // `unrepaired` is written first, because a range that is only in `damaged` counts as given up.
+        // Write `unrepaired` first. Otherwise a crash between the two writes could leave a waiting range only in
+        // `damaged`, where it counts as given up.
         if self != old {
             let line = |part: &Range<i64>| format!("{}\t{}\n", part.start, part.end);
             write(UNREPAIRED, self.unrepaired.iter().map(line).collect())?;
         }
         if self.damaged != old.damaged || self.has_waiting_ranges() != old.has_waiting_ranges() {
-            let head = self.has_waiting_ranges().then(|| WAITING.to_owned());
+            let head = self.has_waiting_ranges().then(|| WAITING_MARKER.to_owned());
             write(
                 DAMAGED,
                 head.into_iter()

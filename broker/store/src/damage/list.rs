@@ -26,12 +26,14 @@ const MAX_REPORTS: usize = 1024;
 /// The repair state of a corrupt part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
-    /// Found while the store was open. The consume queues are correct, so a copy repairs the part in place.
+    /// Found while the store was open, and waiting for an intact copy from another broker. The consume queues have the
+    /// part's entries, so it can be repaired in place.
     Waiting,
     /// Was `Waiting`, but no copy was found. Readers skip the part, and the repair is tried again after a restart.
     Skipped,
-    /// Found by recovery, which built the queues without the part, so a repair needs the store to be reopened. The
-    /// store must not become master meanwhile: new messages would take the queue offsets of the missing ones.
+    /// Found by recovery at startup, and waiting for a copy. Recovery has built the queues without the part, so a
+    /// repair needs the store to be reopened. The broker must not become master meanwhile: new messages would take the
+    /// queue offsets of the missing ones.
     Unrepaired,
     /// As `Unrepaired`, for the end of the log, which recovery has truncated.
     LostEnd,
@@ -83,7 +85,7 @@ impl DamagedPart {
     }
 }
 
-/// All damaged parts, sorted by offset.
+/// All corrupt parts, sorted by offset.
 #[derive(Debug)]
 pub struct DamageList {
     disk: Arc<dyn Disk>,
@@ -99,7 +101,7 @@ pub struct DamageList {
     readers_wait: AtomicBool,
 }
 
-// Users of the crate may rely on this auto trait, which the `dyn Disk` field would remove.
+// The `dyn Disk` field keeps this auto trait from being derived, but users of the crate may rely on it.
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
@@ -118,11 +120,11 @@ impl DamageList {
         }
         // An unrepaired range that ends after all ranges of `damaged` is the truncated end of the log.
         let listed_end = parts.iter().map(|part| part.log_range().end).max();
-        let beyond = stored
+        let lost_end = stored
             .unrepaired
             .last()
             .filter(|log_range| Some(log_range.end) > listed_end);
-        parts.extend(beyond.cloned().map(DamagedPart::lost_end));
+        parts.extend(lost_end.cloned().map(DamagedPart::lost_end));
         parts.sort_by_key(|part| part.range.from);
         Ok(Self {
             disk: Arc::clone(disk),
@@ -171,7 +173,7 @@ impl DamageList {
             .collect()
     }
 
-    /// The parts that are neither repaired nor given up.
+    /// The parts that wait for a copy from another broker.
     #[must_use]
     pub fn undecided(&self) -> Vec<DamagedPart> {
         self.select(|state| state == DamageState::Waiting || state.repair_needs_reopen())
@@ -207,7 +209,8 @@ impl DamageList {
         selected.into_iter()
     }
 
-    /// From now on readers get an error for a damaged record until it is repaired or given up. Otherwise they skip it.
+    /// Makes reads of a corrupt record fail until it is repaired or given up, so that consumers retry it. By default,
+    /// readers skip such a record.
     pub fn let_readers_wait(&self) {
         self.readers_wait.store(true, Ordering::Relaxed);
     }
@@ -283,7 +286,8 @@ impl DamageList {
         });
     }
 
-    /// Replaces what the list says about the part of the log that recovery has scanned, and forgets what lies before `log_min`.
+    /// Replaces the parts within the range that recovery has scanned by those that it has found, forgets the parts
+    /// before `log_min`, and saves the list.
     pub(crate) fn apply_recovery_report(
         &self,
         report: &RecoveryReport,
@@ -310,8 +314,8 @@ impl DamageList {
             .chain(lost_end.map(DamagedPart::lost_end))
             .collect();
         all.sort_by_key(|part| part.range.from);
-        // A missing file is found without a scan, and may overlap parts that were listed before. Trim overlaps, because
-        // the list is binary-searched.
+        // Recovery also reports missing log files outside the scanned range, and these may overlap parts that were kept
+        // above. Trim the overlaps, because the list is binary-searched.
         let mut listed_end = 0;
         let trim_overlap = |part: &DamagedPart| {
             let rest = part.clamped_to(listed_end..i64::MAX)?;
@@ -334,9 +338,13 @@ impl DamageList {
     /// When the disk fails or is full.
     pub fn save(&self) -> Result<(), StoreError> {
         let mut stored = self.stored.lock();
-        let is_hole = |state| matches!(state, DamageState::Unrepaired | DamageState::GivenUp);
+        let is_omitted_from_queues =
+            |state| matches!(state, DamageState::Unrepaired | DamageState::GivenUp);
         let new = DamageFiles {
-            damaged: self.select(is_hole).map(|part| part.range).collect(),
+            damaged: self
+                .select(is_omitted_from_queues)
+                .map(|part| part.range)
+                .collect(),
             unrepaired: self
                 .select(DamageState::repair_needs_reopen)
                 .map(|part| part.log_range())

@@ -1,7 +1,8 @@
 //! The thread that syncs the consume queues and the key index, and then records in the checkpoint file up to which
 //! commit-log offset they are on disk (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! Not here: flushing the log (`flush`).
+//! The *dispatcher* builds the queues and the index from the commit log; its position is the log offset that it has
+//! reached. The commit log itself is flushed by the module `flush`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -40,16 +41,16 @@ pub(crate) struct Checkpointer {
 /// Settings that can change at run time.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
-    interval: Duration,
-    min_pages: u64,
+    flush_interval: Duration,
+    min_dirty_pages: u64,
     checkpoint_interval: Duration,
 }
 
 impl Settings {
     fn of(config: &StoreConfig) -> Self {
         Self {
-            interval: Duration::from_millis(config.flush_interval_consume_queue_ms.max(1)),
-            min_pages: config.flush_consume_queue_least_pages,
+            flush_interval: Duration::from_millis(config.flush_interval_consume_queue_ms.max(1)),
+            min_dirty_pages: config.flush_consume_queue_least_pages,
             checkpoint_interval: Duration::from_millis(
                 config.flush_consume_queue_thorough_interval_ms,
             ),
@@ -100,7 +101,7 @@ impl Checkpointer {
                 *self.settings.read(),
                 self.settings_version.load(Ordering::Acquire),
             );
-            self.wakeup.wait(settings.interval, || {
+            self.wakeup.wait(settings.flush_interval, || {
                 self.stop.load(Ordering::Acquire)
                     || self.settings_version.load(Ordering::Acquire) != settings_version
             });
@@ -109,16 +110,16 @@ impl Checkpointer {
             }
             let settings = *self.settings.read();
             let position = self.dispatcher.position().get();
-            let due = last_checkpoint.elapsed() >= settings.checkpoint_interval
+            let is_checkpoint_due = last_checkpoint.elapsed() >= settings.checkpoint_interval
                 || position - checkpointed_offset >= CHECKPOINT_BYTES;
-            if due {
+            if is_checkpoint_due {
                 (last_checkpoint, checkpointed_offset) = (Instant::now(), position);
                 self.reader.release_idle_memory();
             }
-            let flushed = if due {
+            let flushed = if is_checkpoint_due {
                 self.flush_all()
             } else {
-                self.queues.flush(settings.min_pages)
+                self.queues.flush(settings.min_dirty_pages)
             };
             if let Err(error) = flushed {
                 // What is not flushed is not in the checkpoint either, so the next recovery rebuilds it from the log.
@@ -129,7 +130,8 @@ impl Checkpointer {
 
     /// Writes everything that is dispatched to disk, and then the checkpoint.
     pub(crate) fn flush_all(&self) -> Result<(), StoreError> {
-        // Read before the flush: later entries may not be on disk after it.
+        // Read the position before flushing: entries dispatched during the flush may not reach the disk, so the
+        // checkpoint must not cover them.
         let (position, timestamp) = (
             self.dispatcher.position().get(),
             self.dispatcher.store_timestamp(),

@@ -1,7 +1,10 @@
 //! Brings the data that is *derived* from the commit log, the consume queues and the key index, into agreement with the
 //! log. Recovery calls this through the trait `Derived` while it scans the log.
 //!
-//! Not here: the scan of the log (`recovery`). The index adds missing records by itself after the store is open.
+//! The log still holds the records of deleted topics, so recovery must know the deletions, or it would recreate their
+//! queues.
+//!
+//! The scan itself is in `recovery`. The index adds missing records by itself after the store is open.
 
 use std::ops::Range;
 
@@ -23,13 +26,14 @@ use crate::recovery::{Derived, RecordPlace};
 pub struct DerivedData<'a> {
     queues: &'a ConsumeQueues,
     index: &'a Index,
-    recent: RecentQueues,
+    queue_cache: RecentQueues,
     deletions: Deletions,
-    /// After a clean stop: all records below this offset have their entries.
+    /// After a clean shutdown, all records below this log offset have their queue entries. Otherwise 0.
     complete_below: i64,
     log_min: i64,
     /// Whether this recovery truncates the log on request, as a slave does to match its master.
     is_truncating: bool,
+    /// The flushed offset and the state of the journal before recovery, for reporting what was lost.
     pub(crate) pre_recovery: PreRecoveryState,
 }
 
@@ -39,7 +43,7 @@ impl<'a> DerivedData<'a> {
         Self {
             queues,
             index,
-            recent: RecentQueues::default(),
+            queue_cache: RecentQueues::default(),
             deletions: Deletions::default(),
             complete_below: 0,
             log_min: 0,
@@ -49,7 +53,7 @@ impl<'a> DerivedData<'a> {
     }
 
     /// The log range of the last record in the queue of the journal, the topic in which the broker keeps its own state.
-    fn journal_end(&self) -> Result<Option<Range<i64>>, StoreError> {
+    fn last_journal_record(&self) -> Result<Option<Range<i64>>, StoreError> {
         let Some(queue) = self.queues.get(JOURNAL_TOPIC, 0) else {
             return Ok(None);
         };
@@ -64,39 +68,49 @@ impl Derived for DerivedData<'_> {
         self.queues.set_truncation_offset(at.get());
     }
 
-    fn load(&mut self, clean: bool, checkpoint: &CheckpointContent) -> Result<(), StoreError> {
-        // A checkpoint without these offsets was written by a RocketMQ 4.9.8 broker, which may have deleted queues.
+    fn load(
+        &mut self,
+        was_clean_shutdown: bool,
+        checkpoint: &CheckpointContent,
+    ) -> Result<(), StoreError> {
+        // Only mini-MQ writes these offsets. So `dispatched` is `None` if RocketMQ 4.9.8 ran on this store last.
         let checkpoint_offsets = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
         let dispatched = checkpoint_offsets.map(|(flushed, dispatched)| flushed.min(dispatched));
-        // Queue entries of records below `trusted` are taken to be on disk. Only a crash with a known offset limits
-        // that.
-        let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
-        let without_queues = self.queues.load(clean, trusted)?;
-        // Find the deleted topics: in the file `queues`, which `read_catalogue` loads if it exists, or, after a clean
-        // stop of RocketMQ, by their empty folders.
+        // After a crash, only the queue entries of records below `dispatched` are certain to be on disk. After a clean
+        // shutdown, or if that offset is unknown, all entries are trusted.
+        let trusted_below = dispatched
+            .filter(|_| !was_clean_shutdown)
+            .unwrap_or(i64::MAX);
+        let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
+        // Find the deleted topics. mini-MQ records them in its list of queues, which `read_catalogue` loads (it returns
+        // whether there is one). RocketMQ does not update that list, but leaves an empty folder for a deleted topic,
+        // which is reliable only after a clean shutdown.
         match dispatched {
-            Some(dispatched) if self.queues.read_catalogue(clean)? => {
+            Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
-                self.complete_below = if clean { dispatched } else { 0 };
+                self.complete_below = if was_clean_shutdown { dispatched } else { 0 };
             }
-            None if clean => {
+            None if was_clean_shutdown => {
                 let ever_dispatched = self.queues.largest_physical_end();
-                self.deletions = Deletions::by_empty_folders(without_queues, ever_dispatched);
+                self.deletions =
+                    Deletions::by_empty_folders(topics_without_queues, ever_dispatched);
             }
             _ => {}
         }
-        // This must come after corrupt queues were dropped above: their last entry could refer to a record that never
-        // existed.
+        // Read the journal's queue only now that loading has dropped corrupt queues. The last entry of a corrupt queue
+        // could refer to a record that never existed.
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             // A record that is truncated on request must not be reported as lost.
-            journal_end: self.journal_end()?.filter(|_| !self.is_truncating),
+            journal_end: self.last_journal_record()?.filter(|_| !self.is_truncating),
             unreadable: None,
         };
-        self.index.load(clean, checkpoint.index_timestamp)
+        self.index
+            .load(was_clean_shutdown, checkpoint.index_timestamp)
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
+        // The flag says whether the record is intact.
         self.pre_recovery.observe(record, true);
         Ok(())
     }
@@ -112,15 +126,19 @@ impl Derived for DerivedData<'_> {
         PhysicalOffset(self.queues.largest_physical_end())
     }
 
+    /// The log offset from which records must be added to the queues again.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
         self.log_min = log_min.get();
-        if let Err(error) = self.queues.check_starts(self.log_min) {
+        // Mark the queues whose first files are missing. If any queue lacks files, the whole log is replayed to rebuild
+        // it.
+        if let Err(error) = self.queues.discard_queues_with_lost_start(self.log_min) {
             tracing::error!(%error, "the first entries of the consume queues cannot be checked");
         }
         if self.queues.lacks_any() {
             return log_min;
         }
-        // The last records may belong to a deleted topic, so they have no entries.
+        // The last queue entry may lie well before the end of the log, because records of deleted topics have no
+        // entries. `complete_below` avoids replaying those records.
         let complete = PhysicalOffset(self.complete_below);
         self.largest_end().max(complete)
     }
@@ -142,16 +160,18 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // If the record's queue offset is already taken, the queue is reset, provided that its last record ends at or
-        // below this log offset. Normally that requires all its messages to have expired. If the queue may have been
-        // filled with messages from before a deletion of the topic, it is always reset.
+        // A recreated topic counts its queue offsets from 0 again, so the record's queue offset may already be taken.
+        // `add_to_queue` then empties the queue and starts it anew, but only if the queue's last record ends at or
+        // below the log offset returned here. Normally that is the start of the log, so all old messages must have
+        // expired. If recovery may itself have filled the queue with records from before the topic's deletion, there is
+        // no such limit.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,
         };
         add_to_queue(
             self.queues,
-            &mut self.recent,
+            &mut self.queue_cache,
             record,
             &[],
             WhenFull::KeepInMemory,
@@ -167,7 +187,7 @@ impl Derived for DerivedData<'_> {
         let has_undone = self.queues.undo_deletions(end.get())?;
         if has_undone {
             self.deletions = self.queues.deletions(checkpoint);
-            self.recent = RecentQueues::default();
+            self.queue_cache = RecentQueues::default();
         }
         Ok(has_undone)
     }

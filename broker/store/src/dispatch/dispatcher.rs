@@ -1,9 +1,11 @@
-//! The thread that fills consume queues (`DefaultMessageStore` of RocketMQ 4.9.8).
+//! *Dispatches* the records of the commit log: adds an entry for each to its consume queue, which makes the message
+//! readable (`DefaultMessageStore` of RocketMQ 4.9.8). It stops at the log's `dispatch_limit`, the end of what
+//! consumers may see.
 //!
-//! It sleeps until the log has grown, reads a batch of records and adds their entries to their queues. If consumers are
-//! waiting, it then passes each message to the listener. A thread that has appended only a few messages may dispatch
-//! them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting consumer without waking another
-//! thread.
+//! The dispatch thread sleeps until the log has grown, and then dispatches a batch of records. If consumers are
+//! waiting, it passes each message to the listener. A *sender's* thread, which has just appended a few messages, may
+//! dispatch them itself ([`Dispatcher::dispatch_here`]). Then a single message reaches a waiting consumer without
+//! waking another thread.
 //!
 //! Not here: how a queue stores an entry (`consume_queue`).
 
@@ -30,7 +32,7 @@ use crate::signal::Signal;
 /// Pause before a failed batch is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Signals end all waits. This limit only matters if a signal is lost.
+/// The timeout of waits that a notification normally ends. It matters only if a notification is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// If more bytes of the log than this are new, the dispatch thread handles them.
@@ -47,7 +49,7 @@ pub struct Dispatched<'a> {
     pub queue_id: i32,
     /// The new maximum offset of the queue: the offset of this message plus one.
     pub new_max_offset: QueueOffset,
-    /// Hash of its tags, or its delivery time.
+    /// The hash of the message's tag or, for a delayed or timed message, its due time.
     pub tags_code: i64,
     /// When it was stored, ms.
     pub store_timestamp: i64,
@@ -58,7 +60,7 @@ pub struct Dispatched<'a> {
 /// Is notified of new messages, to answer long polls.
 pub trait DispatchListener: Send + Sync {
     /// Whether any consumer is waiting. Called once per batch, after its entries are readable. A consumer that starts
-    /// to wait must check the maximum of its queue afterwards, or it may miss a message.
+    /// to wait just after this call is not notified, so it must recheck its queue's end after registering.
     fn is_waiting(&self) -> bool;
 
     /// Called once for a batch with delayed messages, after they became readable, even if no consumer is waiting.
@@ -71,7 +73,7 @@ pub trait DispatchListener: Send + Sync {
     /// quick.
     fn dispatched(&self, message: &Dispatched<'_>);
 
-    /// Called after all messages of a batch. Consumers that were found can be notified now.
+    /// Called after all messages of a batch, so that the listener can answer the long polls that they matched.
     fn batch_end(&self) {}
 }
 
@@ -102,7 +104,7 @@ pub struct Dispatcher {
 /// The result of an attempt to dispatch a batch.
 enum Progress {
     Made,
-    /// The rest of a record lies beyond this limit.
+    /// The next record extends beyond the dispatch limit.
     RecordIncomplete {
         limit: PhysicalOffset,
     },
@@ -159,7 +161,7 @@ impl Dispatcher {
         *self.listener.write() = listener;
     }
 
-    /// Sets what computes the bloom filters of extension units.
+    /// Sets what computes the bloom filters that are stored in the consume queues' extension files.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         *self.filter_bits.write() = bits;
     }
@@ -199,7 +201,8 @@ impl Dispatcher {
             && self.position() >= end
     }
 
-    /// Gives no entry to messages of `topic` that begin below `below`. Nothing is dispatched while `work` runs.
+    /// Runs `work` with dispatch paused. Afterwards, dispatch skips the messages of the deleted `topic` that begin
+    /// below the log offset `below`.
     pub(crate) fn skip_deleted_topic<R>(
         &self,
         topic: &str,
@@ -228,22 +231,22 @@ impl Dispatcher {
     /// the dispatch thread. If another thread is dispatching, that thread handles the records: this call never waits.
     pub fn dispatch_here(&self) {
         for _ in 0..MAX_INLINE_BATCHES {
-            // The appended messages must be visible before this thread tries to lock. A thread that holds the lock
-            // checks the log again after releasing it.
+            // If `try_lock` fails, the lock's holder has to dispatch this thread's records; it checks the log again
+            // after unlocking. This fence and the one below ensure that it then sees them.
             fence(Ordering::SeqCst);
             let Some(mut state) = self.state.try_lock() else {
                 return;
             };
-            let before = self.position.load(Ordering::Relaxed);
+            let position = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit().get();
-            if limit <= before || self.is_stopped() {
+            if limit <= position || self.is_stopped() {
                 return;
             }
-            if limit - before > MAX_INLINE_BYTES {
+            if limit - position > MAX_INLINE_BYTES {
                 break;
             }
-            match self.dispatch_batch(&mut state, before, limit) {
-                Ok(BatchEnd::Until(end)) if end > before => {}
+            match self.dispatch_batch(&mut state, position, limit) {
+                Ok(BatchEnd::Until(end)) if end > position => {}
                 Ok(_) | Err(_) => break,
             }
             drop(state);
@@ -265,20 +268,20 @@ impl Dispatcher {
 
     /// Dispatches the next batch, and sets or clears the dispatch failure.
     fn next_batch(&self) -> Progress {
-        let (before, limit, batch) = {
+        let (position, limit, batch) = {
             let mut state = self.state.lock();
-            let before = self.position.load(Ordering::Relaxed);
+            let position = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
-            if limit.get() <= before {
+            if limit.get() <= position {
                 // A sender's thread may have dispatched the batch that failed here.
                 self.set_failure(None);
                 return Progress::Made;
             }
-            let batch = self.dispatch_batch(&mut state, before, limit.get());
-            (before, limit, batch)
+            let batch = self.dispatch_batch(&mut state, position, limit.get());
+            (position, limit, batch)
         };
         let reason = match batch {
-            Ok(BatchEnd::Until(end)) if end > before => {
+            Ok(BatchEnd::Until(end)) if end > position => {
                 self.set_failure(None);
                 return Progress::Made;
             }
@@ -353,8 +356,8 @@ impl Dispatcher {
         limit: i64,
     ) -> Result<BatchEnd, StoreError> {
         let started = Instant::now();
-        let (mut timestamp, mut messages, mut delayed) = (0, 0, false);
-        let mut first_due = i64::MAX;
+        let (mut timestamp, mut messages, mut has_delayed) = (0, 0, false);
+        let mut first_due_ms = i64::MAX;
         let filter_bits = self.filter_bits.read().clone();
         let DispatchState {
             tailer,
@@ -373,24 +376,25 @@ impl Dispatcher {
                 return Ok(());
             }
             messages += 1;
-            delayed |= record.topic == SCHEDULE_TOPIC;
+            has_delayed |= record.topic == SCHEDULE_TOPIC;
             if record.topic == TIMER_TOPIC {
                 // The tags code of a timed message is its due time.
-                first_due = first_due.min(record.tags_code);
+                first_due_ms = first_due_ms.min(record.tags_code);
             }
             bits.clear();
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            // `|_| 0`: outside of recovery, a queue is not reset for a record whose queue offset is taken.
+            // A queue is reset for a duplicate queue offset only during recovery. `|_| 0` disables that.
             add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
             if messages > 0 {
-                self.notify_listener(tailer, from..to, delayed, first_due);
+                self.notify_listener(tailer, from..to, has_delayed, first_due_ms);
             }
-            // Waiting consumers are notified before the index thread.
+            // The thread that builds the key index waits for this signal. It comes last, so that consumers are served
+            // first.
             self.progress.notify();
         }
         add(&self.log.counters.dispatch_batches, 1);
@@ -412,24 +416,23 @@ impl Dispatcher {
         self.position.store(to, Ordering::Release);
     }
 
-    /// Reads the messages in a log range again and passes them to the listener, if a consumer waits. `delayed`: one of
-    /// them has a delay level. `first_due`: the earliest due time of the timed messages, or `i64::MAX` if there are
-    /// none.
+    /// Reads the messages in a log range again and passes them to the listener, if a consumer waits. `first_due_ms` is
+    /// the earliest due time of the timed messages among them, or `i64::MAX` if there are none.
     fn notify_listener(
         &self,
         tailer: &mut LogTailer,
         range: std::ops::Range<i64>,
-        delayed: bool,
-        first_due: i64,
+        has_delayed: bool,
+        first_due_ms: i64,
     ) {
         let Some(listener) = self.listener.read().clone() else {
             return;
         };
-        if delayed {
+        if has_delayed {
             listener.delayed_messages();
         }
-        if first_due < i64::MAX {
-            listener.timed_messages(first_due);
+        if first_due_ms < i64::MAX {
+            listener.timed_messages(first_due_ms);
         }
         if !listener.is_waiting() {
             return;
@@ -465,8 +468,10 @@ struct DispatchState {
     deleted: Vec<(Box<str>, PhysicalOffset)>,
 }
 
-/// Adds the entry of a record to its queue. If the queue already has another record with the same offset, the queue
-/// starts again with this record, provided that its last record ends at or before `restart_below(topic)`.
+/// Adds the entry of a record to its consume queue.
+///
+/// The queue may already have another record at this queue offset. If all its records end at or before the log offset
+/// `restart_below(topic)`, it is reset and starts again with this record. Otherwise the record gets no entry.
 pub(super) fn add_to_queue(
     queues: &ConsumeQueues,
     recent: &mut RecentQueues,
@@ -510,13 +515,14 @@ pub(super) struct RecentQueues {
 }
 
 impl RecentQueues {
-    /// With eight bytes for each slot, this is enough for about ten thousand busy queues.
+    /// The cache is direct-mapped, so it needs spare slots. These suffice for about ten thousand busy queues, at 8
+    /// bytes each.
     const SLOTS: usize = 32 * 1024;
 
     /// Returns the queue, and creates it if necessary.
     fn find(&mut self, queues: &ConsumeQueues, topic: &str, queue_id: i32) -> &Arc<ConsumeQueue> {
         self.slots.resize(Self::SLOTS, None);
-        // The names of a broker's topics differ mostly at their ends, and queues by their number.
+        // A cheap hash of the name's length and last four bytes, since topic names differ mostly at their ends.
         let suffix_hash = topic
             .bytes()
             .rev()

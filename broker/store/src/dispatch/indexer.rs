@@ -1,8 +1,8 @@
-//! The thread that fills the key index from the commit log. It follows the dispatcher, which fills the consume queues,
-//! and never delays it. After a crash, or if the index was lost, it starts further back. Only queries wait for it, and
-//! only for a short time.
+//! The thread that fills the key index, which finds messages by their keys, from the commit log. The indexer trails the
+//! dispatcher, which fills the consume queues, and never delays it. At startup it resumes where the index ends, which
+//! may be far back after a crash or the loss of the index. Only queries by key wait for the indexer, and only briefly.
 //!
-//! Not here: how the index stores a record (`index`).
+//! The index's file format is in the module `index`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -23,7 +23,7 @@ use crate::signal::Signal;
 
 /// Pause before a failed batch is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// Signals end all waits. This limit only matters if a signal is lost.
+/// The timeout for waiting on the dispatcher. It expires only if the store is idle or a wake-up is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 /// Pause when everything is indexed. Messages that arrive meanwhile are indexed together, so not every message wakes
 /// the thread.
@@ -35,11 +35,12 @@ pub struct Indexer {
     log: Arc<CommitLog>,
     pub(crate) index: Arc<Index>,
     dispatcher: Arc<Dispatcher>,
-    damage: Arc<DamageList>,
+    corrupt_ranges: Arc<DamageList>,
     delay_levels: Arc<DelayLevels>,
     position: AtomicI64,
     /// Held while the index and `position` change.
     writing: Mutex<()>,
+    /// Notified when `position` advances, or the indexer stops.
     progress: Signal,
     stop: AtomicBool,
 }
@@ -49,7 +50,7 @@ impl Indexer {
         log: Arc<CommitLog>,
         index: Arc<Index>,
         dispatcher: Arc<Dispatcher>,
-        damage: Arc<DamageList>,
+        corrupt_ranges: Arc<DamageList>,
         delay_levels: Arc<DelayLevels>,
     ) -> Self {
         let position = AtomicI64::new(index.needed_from().max(log.min_offset().get()).max(0));
@@ -57,7 +58,7 @@ impl Indexer {
             log,
             index,
             dispatcher,
-            damage,
+            corrupt_ranges,
             delay_levels,
             position,
             writing: Mutex::default(),
@@ -83,7 +84,8 @@ impl Indexer {
             && self.position() >= end
     }
 
-    /// Builds the index again, beginning with the file that should have the keys of the record at `physical`.
+    /// Drops the index file that covers the commit log offset `physical`, and all later files. Moves `position` back,
+    /// so that the thread rebuilds them.
     pub(crate) fn rebuild_from(&self, physical: i64) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         if self.is_stopped() {
@@ -94,11 +96,12 @@ impl Indexer {
             "the index is damaged and is built again from the log: meanwhile queries by key miss messages"
         );
         add(&self.log.check_counters.index_rebuilds, 1);
-        let dropped = self.index.drop_damaged(physical);
+        let drop_result = self.index.drop_damaged(physical);
         let from = self.index.needed_from().max(self.log.min_offset().get());
         self.position.fetch_min(from, Ordering::AcqRel);
+        // Wake the indexer's thread, which waits on the dispatcher's signal.
         self.dispatcher.progress().notify();
-        dropped
+        drop_result
     }
 
     fn is_stopped(&self) -> bool {
@@ -117,26 +120,27 @@ impl Indexer {
         self.dispatcher.run_inline();
         let is_behind = || self.position() < self.dispatcher.position() && !self.is_stopped();
         if is_behind() {
-            let mut tailer = self.tailer();
+            let mut tailer = self.new_tailer();
             while is_behind() && self.index_batch(&mut tailer, &mut Vec::new()).is_ok() {}
         }
     }
 
-    fn tailer(&self) -> LogTailer {
-        let (log, damage) = (Arc::clone(&self.log), Arc::clone(&self.damage));
+    fn new_tailer(&self) -> LogTailer {
+        let (log, corrupt_ranges) = (Arc::clone(&self.log), Arc::clone(&self.corrupt_ranges));
         let mut tailer = LogTailer::new(
             log,
-            damage,
+            corrupt_ranges,
             Arc::clone(&self.delay_levels),
             self.position().get(),
         );
+        // The dispatcher has validated these records already.
         tailer.set_already_checked(true);
         tailer
     }
 
     /// The loop of the thread.
     pub(crate) fn run(&self) {
-        let mut tailer = self.tailer();
+        let mut tailer = self.new_tailer();
         let (mut keys, mut failing) = (Vec::new(), false);
         loop {
             self.dispatcher.progress().wait(MAX_WAIT, || {
@@ -183,8 +187,8 @@ impl Indexer {
         self.index.write_out()?;
         let to = match batch {
             BatchEnd::Until(to) if to > from => to,
-            // The dispatcher has already skipped this offset, or its file is missing. So there is nothing to index
-            // here.
+            // Nothing could be read at `from`, although the dispatcher is past it: the dispatcher has skipped this
+            // offset, or its log file is missing. Continue with the next file.
             BatchEnd::Until(_) | BatchEnd::Stuck { .. } => self
                 .log
                 .next_file_start(PhysicalOffset(from))

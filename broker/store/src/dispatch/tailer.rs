@@ -1,6 +1,9 @@
-//! Tails the commit log in batches, for the threads that fill the consume queues and the key index. Skips ranges that
-//! are known to be corrupt, and reports newly found corruption. Records that were just appended need no parsing: the
-//! append has left their metadata in memory.
+//! Tails the commit log in batches for *dispatch*: the threads that fill the consume queues and the key index. Records
+//! that were just appended need no parsing, because their metadata is cached (`RecentCursor`).
+//!
+//! Known corrupt ranges are in the `DamageList`, to which newly found corruption is reported. A corrupt record that can
+//! still be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. Other corrupt
+//! ranges are skipped.
 
 use std::sync::Arc;
 
@@ -55,7 +58,8 @@ impl LogTailer {
         }
     }
 
-    /// Sets whether the following records were validated before, so that those in memory need no second check.
+    /// Tells the scanner whether the following records have already been validated. If so, it does not check those in
+    /// memory again.
     pub(super) fn set_already_checked(&mut self, already_checked: bool) {
         self.scanner.set_already_checked(already_checked);
     }
@@ -78,7 +82,7 @@ impl LogTailer {
             if at >= end {
                 return Ok(BatchEnd::Until(at));
             }
-            if let Some(end) = self.range_without_records(at) {
+            if let Some(end) = self.end_of_skipped_range(at) {
                 if end > limit {
                     return Ok(BatchEnd::Until(at));
                 }
@@ -92,8 +96,8 @@ impl LogTailer {
             let next = match self.scanner.step(limit)? {
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The end mark, a blank record, covers the rest of the file. A slave may have received only a part
-                    // of it.
+                    // The scanner has skipped the padding at the end of a file. If that padding extends beyond `limit`,
+                    // as on a slave that has received only a part of it, stop before it.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }
@@ -114,7 +118,8 @@ impl LogTailer {
                     reason,
                 } => {
                     if !self.damage.contains(PhysicalOffset(at)) {
-                        // `report` fails if another broker may have a copy, so the batch is retried until the repair.
+                        // If another replica may have a copy, `report` returns an error. The batch then fails, and is
+                        // retried until the record is repaired.
                         self.damage.report(at)?;
                         tracing::error!(
                             at,
@@ -129,14 +134,15 @@ impl LogTailer {
                     at + size as i64
                 }
                 Step::Nothing { reason, size } => {
-                    // A slave's data can end anywhere in a record, and the rest will follow.
+                    // No record could be read. That is not corruption if the record extends beyond `limit`: a slave's
+                    // log can end in the middle of a record, whose rest will follow.
                     let is_incomplete = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
                         at + size as i64 > limit
                     });
                     if is_incomplete {
                         return Ok(BatchEnd::Until(at));
                     }
-                    match self.damage_end(at) {
+                    match self.end_of_corrupt_range(at) {
                         Some(end) => end,
                         None => {
                             self.damage.report(at)?;
@@ -162,7 +168,7 @@ impl LogTailer {
         if recent.end() > limit || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }
-        for next in self.recent.upcoming() {
+        for next in self.recent.records_to_prefetch() {
             prefetch(self.scanner.loaded(next.topic_and_properties_range()));
         }
         let bytes = self.scanner.peek(at, recent.size())?;
@@ -181,14 +187,15 @@ impl LogTailer {
         Ok(Some(recent.end()))
     }
 
-    /// If `at` is in a damaged part without records, returns the end of the part. Such a part may be unreadable.
-    fn range_without_records(&self, at: i64) -> Option<i64> {
+    /// If `at` is in a known corrupt range with no identifiable record, returns the range's end. Such a range is
+    /// skipped without reading it, since a read may fail.
+    fn end_of_skipped_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         (range.record.is_none() && self.damage.contains(range.from)).then_some(range.to.get())
     }
 
-    /// The end of the known damage at `at`.
-    fn damage_end(&self, at: i64) -> Option<i64> {
+    /// The end of the known corrupt range that contains `at`.
+    fn end_of_corrupt_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         self.damage.contains(range.from).then_some(range.to.get())
     }

@@ -1,6 +1,9 @@
-//! Finds corruption in the key index of an open store, for the background scrub. In an index file, each hash slot
-//! points to a *chain* of entries, newest first. The checks find keys of the commit log that the index lacks, and
-//! chains that do not reach all entries.
+//! Finds corruption in the key index of an open store, for the background integrity check (the scrub). In an index
+//! file, each hash slot points to a *chain* of entries, newest first. The checks find keys of the commit log that the
+//! index lacks, and chains that do not reach all entries.
+//!
+//! Entries are numbered from 1, and 0 ends a chain, so a header's `next_entry` is one more than the number of entries.
+//! "Physical" offsets are commit log offsets.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -55,11 +58,13 @@ impl Index {
             header: file.header(),
             file,
             next_entry: 1,
-            next_page: 0,
+            next_slot_page: 0,
             heads: Vec::new(),
         });
         checks
-            .filter(|check| check.header.count > 1 && log_range.contains(&check.end_physical()))
+            .filter(|check| {
+                check.header.next_entry > 1 && log_range.contains(&check.end_physical())
+            })
             .collect()
     }
 }
@@ -75,7 +80,7 @@ fn remove_found(
         return Ok(());
     }
     // Entries are in log order, and numbered from 1. Bisect until the start of the range is at most one read away.
-    let (mut low, mut high) = (1, header.count);
+    let (mut low, mut high) = (1, header.next_entry);
     while high - low > ENTRIES_PER_READ {
         let middle = low.midpoint(high);
         match file.entries(middle..middle + 1)?.pop() {
@@ -83,9 +88,9 @@ fn remove_found(
             _ => high = middle,
         }
     }
-    for first in (low..header.count).step_by(ENTRIES_PER_READ as usize) {
+    for first in (low..header.next_entry).step_by(ENTRIES_PER_READ as usize) {
         for (number, entry) in
-            (first..).zip(file.entries(first..header.count.min(first + ENTRIES_PER_READ))?)
+            (first..).zip(file.entries(first..header.next_entry.min(first + ENTRIES_PER_READ))?)
         {
             if entry.physical >= log_range.end {
                 return Ok(());
@@ -102,15 +107,17 @@ fn remove_found(
     Ok(())
 }
 
-/// Whether the times by which a query chooses files and entries are those of the entry's record.
+/// Whether an entry's time, stored as seconds since the file's begin time, and the header's times agree with the
+/// record's store time. Queries select files and entries by these times.
 fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
     let is_right = match number {
-        // The first entry's seconds count from the end of the previous file, which may be deleted.
+        // The first entry sets the begin time. Its own seconds count from the end of the previous file, which may be
+        // deleted, so they cannot be verified.
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
-        _ => entry.seconds == header.seconds_until(timestamp),
+        _ => entry.seconds == header.seconds_since_begin(timestamp),
     };
     // The file's last entry must also match the header's end time.
-    is_right && (number + 1 < header.count || header.end_timestamp == timestamp)
+    is_right && (number + 1 < header.next_entry || header.end_timestamp == timestamp)
 }
 
 /// What is known about the chains of a file.
@@ -129,7 +136,7 @@ pub(crate) struct ChainCheck {
     /// The header when the check started. Later entries are left to the next check.
     header: Header,
     next_entry: u32,
-    next_page: usize,
+    next_slot_page: usize,
     /// The newest entry of each slot, among those read so far.
     heads: Vec<u32>,
 }
@@ -140,12 +147,13 @@ impl ChainCheck {
         self.header.end_physical
     }
 
-    /// Reads the next piece, and adds its length to `read_bytes`.
+    /// Checks the next batch of entries or, once all are read, the next page of slots. Adds the bytes read to
+    /// `read_bytes`.
     pub(crate) fn advance(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
         if self.heads.is_empty() {
             self.heads = vec![0; self.file.geometry.slots as usize];
         }
-        let checked = match self.next_entry < self.header.count {
+        let checked = match self.next_entry < self.header.next_entry {
             true => self.check_entries(read_bytes),
             false => self.check_slots(read_bytes),
         };
@@ -156,7 +164,10 @@ impl ChainCheck {
     }
 
     fn check_entries(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
-        let end = self.header.count.min(self.next_entry + ENTRIES_PER_READ);
+        let end = self
+            .header
+            .next_entry
+            .min(self.next_entry + ENTRIES_PER_READ);
         for entry in self.file.entries(self.next_entry..end)? {
             let head = &mut self.heads[self.file.geometry.slot_of(entry.key_hash) as usize];
             if u32::try_from(entry.previous) != Ok(*head) {
@@ -170,18 +181,18 @@ impl ChainCheck {
     }
 
     fn check_slots(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
-        let Some(heads) = self.heads.chunks(SLOTS_PER_PAGE).nth(self.next_page) else {
+        let Some(heads) = self.heads.chunks(SLOTS_PER_PAGE).nth(self.next_slot_page) else {
             return Ok(ChainStatus::Intact);
         };
-        let slots = self.file.slot_page(self.next_page)?;
-        self.next_page += 1;
+        let slots = self.file.slot_page(self.next_slot_page)?;
+        self.next_slot_page += 1;
         *read_bytes += heads.len() as u64 * SLOT_LEN;
         // A slot may also point to an entry that was added after the check started.
-        let newer = self.header.count..self.file.header().count;
+        let added_since_start = self.header.next_entry..self.file.header().next_entry;
         let is_intact = heads
             .iter()
             .zip(slots.iter())
-            .all(|(head, slot)| slot == head || newer.contains(slot));
+            .all(|(head, slot)| slot == head || added_since_start.contains(slot));
         Ok(if is_intact {
             ChainStatus::IntactSoFar
         } else {

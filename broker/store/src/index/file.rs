@@ -1,13 +1,12 @@
-//! One index file. Each hash slot points to a chain of entries, newest first (`IndexFile` of RocketMQ 4.9.8).
-//!
-//! New entries are written as they arrive, after those that the header on disk counts. Slots and header are written by
-//! a flush, after their entries are on disk. So all entries that the header counts exist, and after a crash the slots
-//! are computed again from the entries.
+//! One file of the index that finds messages by key (`IndexFile` of RocketMQ 4.9.8). It is an on-disk hash table: a
+//! header, slots, and entries. Each slot points to a chain of entries, newest first. `Geometry` gives the numbers of
+//! slots and entries.
 //!
 //! Entries are numbered from 1, and 0 in a slot or link means "none". The header's `count` is the number of the next
 //! entry. A `physical` offset is one in the commit log.
 //!
-//! Not here: which file a key belongs to (`table`).
+//! New entries are appended as they arrive, but slots and header are written only by a flush, after it has synced the
+//! entries. So after a crash every entry that the header counts exists, and the slots are rebuilt from those entries.
 
 use std::io;
 use std::ops::Range;
@@ -40,10 +39,10 @@ struct State {
     /// Open while the file is written.
     file: Option<Arc<dyn DiskFile>>,
     slots: Slots,
-    /// The last entries, which are not in the file yet.
-    pending: Vec<u8>,
+    /// The newest entries, encoded, which are not in the file yet.
+    unwritten_entries: Vec<u8>,
     /// Whether header or slots differ from the file.
-    changed: bool,
+    is_dirty: bool,
     /// The count of the last header that was written.
     flushed_count: u32,
 }
@@ -70,7 +69,7 @@ impl IndexFile {
             .map_err(|e| StoreError::io(&path, "create", e))?;
         let state = State {
             file: Some(file),
-            changed: true,
+            is_dirty: true,
             ..State::new(header, geometry)
         };
         Ok(Self {
@@ -116,20 +115,22 @@ impl IndexFile {
         self.state.lock().header
     }
 
-    /// Whether the file matches the configured numbers of slots and entries: its last entry is at the expected position
-    /// and, if `with_slots` is set, that entry's slot leads to it. The file does not state its number of slots, and two
-    /// geometries can give the same length.
+    /// Whether the file was written with the configured numbers of slots and entries. The file does not store them, and
+    /// its length is ambiguous. So this checks that the last entry is at the expected position and, if `with_slots` is
+    /// set, that its slot leads to it.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
-        let Some(last) = header.count.checked_sub(1).filter(|last| *last > 0) else {
+        let Some(last) = header.next_entry.checked_sub(1).filter(|last| *last > 0) else {
             return Ok(true);
         };
         let (mut entry, mut slot) = ([0; ENTRY_LEN], [0; 4]);
         let file = self.disk.open(&self.path).map_err(self.error("open"))?;
-        file.read_at(&mut entry, self.geometry.entry_at(last))
+        file.read_at(&mut entry, self.geometry.entry_position(last))
             .map_err(self.error("read"))?;
         let entry = Entry::decode(&entry);
-        let at = self.geometry.slot_at(self.geometry.slot_of(entry.key_hash));
+        let at = self
+            .geometry
+            .slot_position(self.geometry.slot_of(entry.key_hash));
         file.read_at(&mut slot, at).map_err(self.error("read"))?;
         Ok(entry.physical == header.end_physical
             && (!with_slots || u32::from_be_bytes(slot) >= last))
@@ -139,8 +140,8 @@ impl IndexFile {
         move |source| StoreError::io(&self.path, operation, source)
     }
 
-    /// The open file. Stays open while the file is being written.
-    fn opened(&self, state: &State) -> Result<Arc<dyn DiskFile>, StoreError> {
+    /// Returns the cached handle of a file that is being written, or else opens the file.
+    fn file_handle(&self, state: &State) -> Result<Arc<dyn DiskFile>, StoreError> {
         match &state.file {
             Some(file) => Ok(Arc::clone(file)),
             None => self.disk.open(&self.path).map_err(self.error("open")),
@@ -152,9 +153,12 @@ impl IndexFile {
     pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
         let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
-        let room = self.geometry.entries.saturating_sub(state.header.count) as usize;
+        let room = self
+            .geometry
+            .entries
+            .saturating_sub(state.header.next_entry) as usize;
         if room > 0 && !keys.is_empty() {
-            let file = self.opened(&state)?;
+            let file = self.file_handle(&state)?;
             state.file = Some(Arc::clone(&file));
             for key in keys.iter().take(room) {
                 state
@@ -169,17 +173,20 @@ impl IndexFile {
 
     /// Writes the entries added so far.
     pub(super) fn write_entries(&self) -> Result<(), StoreError> {
-        self.write_pending(&mut self.state.lock())
+        self.write_buffered_entries(&mut self.state.lock())
     }
 
-    fn write_pending(&self, state: &mut State) -> Result<(), StoreError> {
-        if state.pending.is_empty() {
+    fn write_buffered_entries(&self, state: &mut State) -> Result<(), StoreError> {
+        if state.unwritten_entries.is_empty() {
             return Ok(());
         }
-        let file = self.opened(state)?;
-        file.write_all_at(&state.pending, self.geometry.entry_at(state.written()))
-            .map_err(self.error("write"))?;
-        state.pending.clear();
+        let file = self.file_handle(state)?;
+        file.write_all_at(
+            &state.unwritten_entries,
+            self.geometry.entry_position(state.first_unwritten_number()),
+        )
+        .map_err(self.error("write"))?;
+        state.unwritten_entries.clear();
         Ok(())
     }
 
@@ -188,20 +195,20 @@ impl IndexFile {
     pub(super) fn flush(&self) -> Result<i64, StoreError> {
         let (file, header) = {
             let mut state = self.state.lock();
-            if !state.changed {
+            if !state.is_dirty {
                 // There are no new keys since the last flush, so the slots are dropped from memory. They are read again
                 // when needed.
                 state.slots.evict_clean_pages();
                 return Ok(state.header.end_timestamp);
             }
-            self.write_pending(&mut state)?;
-            (self.opened(&state)?, state.header)
+            self.write_buffered_entries(&mut state)?;
+            (self.file_handle(&state)?, state.header)
         };
         // Keys that arrive during the sync are left for the next flush.
         file.sync_data().map_err(self.error("flush"))?;
         self.write_slots_and_header(&*file, &header)?;
         file.sync_data().map_err(self.error("flush"))?;
-        if header.count >= self.geometry.entries {
+        if header.next_entry >= self.geometry.entries {
             let mut state = self.state.lock();
             state.slots.evict_clean_pages();
             state.file = None;
@@ -215,16 +222,19 @@ impl IndexFile {
         header: &Header,
     ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        // The indexer's flush of a full file can overtake the checkpointer's flush. The older header must not be
-        // written then, because a full file is never flushed again.
-        if header.count < state.flushed_count {
+        // A concurrent flush has already written a newer header: the indexer, flushing a full file, can overtake the
+        // checkpointer. Do not overwrite that header, because no later flush of a full file would correct it.
+        if header.next_entry < state.flushed_count {
             return Ok(());
         }
-        state.flushed_count = header.count;
-        state.slots.write_out(file).map_err(self.error("write"))?;
+        state.flushed_count = header.next_entry;
+        state
+            .slots
+            .write_dirty_pages(file)
+            .map_err(self.error("write"))?;
         file.write_all_at(&header.encode(), 0)
             .map_err(self.error("write"))?;
-        state.changed = state.header != *header;
+        state.is_dirty = state.header != *header;
         Ok(())
     }
 
@@ -232,15 +242,15 @@ impl IndexFile {
     /// useless.
     pub(super) fn rebuild_slots(&self) -> Result<bool, StoreError> {
         let mut state = self.state.lock();
-        let file = self.opened(&state)?;
+        let file = self.file_handle(&state)?;
         state.slots.reset();
-        state.changed = true;
-        let (mut used, mut number) = (0, 1);
-        let count = state.header.count;
+        state.is_dirty = true;
+        let (mut slots_used, mut number) = (0, 1);
+        let count = state.header.next_entry;
         let mut bytes = vec![0; ENTRIES_PER_READ * ENTRY_LEN];
         while number < count {
             let block = &mut bytes[..((count - number) as usize).min(ENTRIES_PER_READ) * ENTRY_LEN];
-            file.read_at(block, self.geometry.entry_at(number))
+            file.read_at(block, self.geometry.entry_position(number))
                 .map_err(self.error("read"))?;
             for entry in block.as_chunks().0.iter().map(Entry::decode) {
                 let slot = state
@@ -254,22 +264,22 @@ impl IndexFile {
                 {
                     return Ok(false);
                 }
-                used += i32::from(*slot == 0);
+                slots_used += i32::from(*slot == 0);
                 *slot = number;
                 number += 1;
             }
         }
         state.file = Some(file);
-        Ok(used == state.header.slots_used)
+        Ok(slots_used == state.header.slots_used)
     }
 
     /// Reads a range of entries below the header's count. The disk is read without the lock, so that adding keys does
     /// not wait.
     pub(super) fn entries(&self, numbers: Range<u32>) -> Result<Vec<Entry>, StoreError> {
         self.write_entries()?;
-        let file = self.opened(&self.state.lock())?;
+        let file = self.file_handle(&self.state.lock())?;
         let mut bytes = vec![0; numbers.len() * ENTRY_LEN];
-        file.read_at(&mut bytes, self.geometry.entry_at(numbers.start))
+        file.read_at(&mut bytes, self.geometry.entry_position(numbers.start))
             .map_err(self.error("read"))?;
         Ok(bytes.as_chunks().0.iter().map(Entry::decode).collect())
     }
@@ -279,16 +289,16 @@ impl IndexFile {
         let state = self.state.lock();
         state
             .slots
-            .page(page, &*self.opened(&state)?)
+            .page(page, &*self.file_handle(&state)?)
             .map_err(self.error("read"))
     }
 
     /// Number of entries at the end of the file that belong to the record at `physical`.
-    pub(super) fn entries_at_end_of(&self, physical: i64) -> Result<u32, StoreError> {
+    pub(super) fn count_trailing_entries_of(&self, physical: i64) -> Result<u32, StoreError> {
         let state = self.state.lock();
-        let file = self.opened(&state)?;
+        let file = self.file_handle(&state)?;
         let mut found = 0;
-        for number in (1..state.header.count).rev() {
+        for number in (1..state.header.next_entry).rev() {
             if state
                 .entry(self.geometry, &*file, number)
                 .map_err(self.error("read"))?
@@ -310,14 +320,14 @@ impl IndexFile {
         found: &mut Vec<i64>,
     ) -> Result<(), StoreError> {
         let state = self.state.lock();
-        let file = self.opened(&state)?;
+        let file = self.file_handle(&state)?;
         let header = &state.header;
         let mut number = state
             .slots
             .get(self.geometry.slot_of(key_hash), &*file)
             .map_err(self.error("read"))?;
         // The slot points beyond the entries, or the file is empty.
-        if number > header.count || header.count <= 1 {
+        if number > header.next_entry || header.next_entry <= 1 {
             return Ok(());
         }
         while number > 0 && found.len() < limits.max {
@@ -349,15 +359,15 @@ impl State {
             header,
             file: None,
             slots: Slots::new(geometry),
-            pending: Vec::new(),
-            changed: false,
+            unwritten_entries: Vec::new(),
+            is_dirty: false,
             flushed_count: 0,
         }
     }
 
     /// Number of the first entry that is not in the file.
-    fn written(&self) -> u32 {
-        self.header.count - (self.pending.len() / ENTRY_LEN) as u32
+    fn first_unwritten_number(&self) -> u32 {
+        self.header.next_entry - (self.unwritten_entries.len() / ENTRY_LEN) as u32
     }
 
     fn add(&mut self, geometry: Geometry, file: &dyn DiskFile, key: &Key) -> io::Result<()> {
@@ -365,39 +375,40 @@ impl State {
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         // A slot that points beyond the entries is invalid, and counts as empty.
-        let previous = if *slot > header.count { 0 } else { *slot };
-        // In a file that follows another one, the time of the first entry counts from the end of the previous file, and
-        // the start time is set afterwards. So this entry seems to be a little later than it is. 4.9.8 does the same.
-        let seconds = header.seconds_until(timestamp);
+        let previous = if *slot > header.next_entry { 0 } else { *slot };
+        // An entry stores its time in seconds after `begin_timestamp`. For a file's first entry, that is still the end
+        // time of the previous file, and is replaced only below. So queries see this entry as a little later than it
+        // is. RocketMQ 4.9.8 does the same.
+        let seconds = header.seconds_since_begin(timestamp);
         let entry = Entry {
             key_hash,
             physical,
             seconds,
             previous: previous as i32,
         };
-        self.pending.extend_from_slice(&entry.encode());
-        *slot = header.count;
-        if header.count <= 1 {
+        self.unwritten_entries.extend_from_slice(&entry.encode());
+        *slot = header.next_entry;
+        if header.next_entry <= 1 {
             header.begin_physical = physical;
             header.begin_timestamp = timestamp;
         }
         header.slots_used += i32::from(previous == 0);
-        header.count += 1;
+        header.next_entry += 1;
         header.end_physical = physical;
         header.end_timestamp = timestamp;
-        self.changed = true;
+        self.is_dirty = true;
         Ok(())
     }
 
     fn entry(&self, geometry: Geometry, file: &dyn DiskFile, number: u32) -> io::Result<Entry> {
         let mut bytes = [0; ENTRY_LEN];
-        match number.checked_sub(self.written()) {
+        match number.checked_sub(self.first_unwritten_number()) {
             Some(at) => {
-                let pending = self.pending.as_chunks().0.get(at as usize);
+                let pending = self.unwritten_entries.as_chunks().0.get(at as usize);
                 bytes = *pending.ok_or(io::ErrorKind::InvalidData)?;
             }
             None => {
-                file.read_at(&mut bytes, geometry.entry_at(number))?;
+                file.read_at(&mut bytes, geometry.entry_position(number))?;
             }
         }
         Ok(Entry::decode(&bytes))

@@ -1,7 +1,9 @@
-//! The format of an index file (`IndexHeader` of RocketMQ 4.9.8): a header of 40 bytes, slots of 4 bytes and entries of
-//! 20 bytes, all big-endian.
+//! The format of a key index file (`IndexHeader` of RocketMQ 4.9.8), an on-disk hash table from message keys to commit
+//! log ("physical") offsets.
 //!
-//! Not here: chains of entries (`file`).
+//! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian. A slot holds the
+//! number of its newest entry, and each entry links to the previous one of that slot. The module `file` maintains these
+//! chains.
 
 /// Bytes of the header.
 pub(super) const HEADER_LEN: usize = 40;
@@ -21,15 +23,15 @@ pub(super) struct Geometry {
 
 impl Geometry {
     pub(super) fn file_len(self) -> u64 {
-        self.entry_at(self.entries)
+        self.entry_position(self.entries)
     }
 
-    pub(super) fn slot_at(self, slot: u32) -> u64 {
+    pub(super) fn slot_position(self, slot: u32) -> u64 {
         HEADER_LEN as u64 + SLOT_LEN * u64::from(slot)
     }
 
-    pub(super) fn entry_at(self, number: u32) -> u64 {
-        self.slot_at(self.slots) + ENTRY_LEN as u64 * u64::from(number)
+    pub(super) fn entry_position(self, number: u32) -> u64 {
+        self.slot_position(self.slots) + ENTRY_LEN as u64 * u64::from(number)
     }
 
     pub(super) fn slot_of(self, key_hash: i32) -> u32 {
@@ -45,8 +47,8 @@ pub(super) struct Header {
     pub(super) begin_physical: i64,
     pub(super) end_physical: i64,
     pub(super) slots_used: i32,
-    /// Number of the next entry; 1 in an empty file.
-    pub(super) count: u32,
+    /// The number that the next entry will get; 1 in an empty file.
+    pub(super) next_entry: u32,
 }
 
 impl Header {
@@ -58,12 +60,12 @@ impl Header {
             begin_physical: physical,
             end_physical: physical,
             slots_used: 0,
-            count: 1,
+            next_entry: 1,
         }
     }
 
     /// A store time as an entry records it: whole seconds since `begin_timestamp`.
-    pub(super) fn seconds_until(&self, timestamp: i64) -> i32 {
+    pub(super) fn seconds_since_begin(&self, timestamp: i64) -> i32 {
         if self.begin_timestamp <= 0 {
             return 0;
         }
@@ -82,7 +84,7 @@ impl Header {
             to.copy_from_slice(&number.to_be_bytes());
         }
         bytes[32..36].copy_from_slice(&self.slots_used.to_be_bytes());
-        bytes[36..].copy_from_slice(&self.count.to_be_bytes());
+        bytes[36..].copy_from_slice(&self.next_entry.to_be_bytes());
         bytes
     }
 
@@ -103,7 +105,7 @@ impl Header {
             begin_physical: long(16),
             end_physical: long(24),
             slots_used: int(32),
-            count: u32::try_from(int(36))
+            next_entry: u32::try_from(int(36))
                 .unwrap_or(1)
                 .clamp(1, geometry.entries.max(1)),
         }
@@ -115,7 +117,7 @@ impl Header {
 pub(super) struct Entry {
     pub(super) key_hash: i32,
     pub(super) physical: i64,
-    /// Seconds after the header's begin time.
+    /// The record's store time, in seconds after the header's `begin_timestamp`.
     pub(super) seconds: i32,
     /// The previous entry of the same slot; 0 if there is none.
     pub(super) previous: i32,
@@ -163,7 +165,7 @@ mod tests {
             begin_physical: -1,
             end_physical: 5,
             slots_used: 7,
-            count: 9,
+            next_entry: 9,
         };
         assert_eq!(Header::decode(&header.encode(), geometry), header);
         let entry = Entry {
@@ -184,7 +186,7 @@ mod tests {
         let mut bytes = Header::following(0, 0).encode();
         for (count, read) in [(0i32, 1), (-5, 1), (7, 7), (i32::MAX, 20)] {
             bytes[36..].copy_from_slice(&count.to_be_bytes());
-            assert_eq!(Header::decode(&bytes, geometry).count, read);
+            assert_eq!(Header::decode(&bytes, geometry).next_entry, read);
         }
     }
 }

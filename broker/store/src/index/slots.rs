@@ -1,7 +1,8 @@
-//! The slots of the index file that is being written, in pages of 4 KiB. Pages are read when they are first needed and
-//! written when the file is flushed, so that adding a key needs no system call.
+//! A write-back cache for the hash slots of an index file (the on-disk hash table that finds messages by key). Each
+//! slot holds the number of the newest entry in its hash chain, or 0.
 //!
-//! Not here: chains of entries (`file`).
+//! Slots are cached in pages of 4 KiB. A page is read when it is first changed and written when the file is flushed, so
+//! that adding a key usually needs no system call.
 
 use std::io;
 
@@ -20,6 +21,7 @@ struct Page {
 /// Slots with their unwritten changes.
 #[derive(Debug)]
 pub(super) struct Slots {
+    /// The file's number of slots, and their byte positions.
     geometry: Geometry,
     pages: Vec<Option<Page>>,
 }
@@ -39,7 +41,7 @@ impl Slots {
             return Ok(page.slots[slot as usize % SLOTS_PER_PAGE]);
         }
         let mut bytes = [0; SLOT_LEN as usize];
-        file.read_at(&mut bytes, self.geometry.slot_at(slot))?;
+        file.read_at(&mut bytes, self.geometry.slot_position(slot))?;
         Ok(u32::from_be_bytes(bytes))
     }
 
@@ -53,7 +55,8 @@ impl Slots {
             Some(Some(page)) => Ok(page.slots.clone()),
             _ => Ok(read_page(
                 file,
-                self.geometry.slot_at((number * SLOTS_PER_PAGE) as u32),
+                self.geometry
+                    .slot_position((number * SLOTS_PER_PAGE) as u32),
             )?
             .slots),
         }
@@ -73,7 +76,8 @@ impl Slots {
             Some(page) => page,
             None => cached.insert(read_page(
                 file,
-                self.geometry.slot_at((number * SLOTS_PER_PAGE) as u32),
+                self.geometry
+                    .slot_position((number * SLOTS_PER_PAGE) as u32),
             )?),
         };
         page.dirty = true;
@@ -91,9 +95,9 @@ impl Slots {
     }
 
     /// Writes the changed pages. Adjacent pages are written together.
-    pub(super) fn write_out(&mut self, file: &dyn DiskFile) -> io::Result<()> {
+    pub(super) fn write_dirty_pages(&mut self, file: &dyn DiskFile) -> io::Result<()> {
         let mut bytes = Vec::new();
-        let mut first = 0;
+        let mut run_start = 0;
         // The extra iteration after the last page writes the final run.
         for number in 0..=self.pages.len() {
             match self
@@ -104,7 +108,7 @@ impl Slots {
             {
                 Some(page) => {
                     if bytes.is_empty() {
-                        first = number;
+                        run_start = number;
                     }
                     // The last page may reach beyond the slots.
                     let used = (self.geometry.slots as usize - number * SLOTS_PER_PAGE)
@@ -114,7 +118,8 @@ impl Slots {
                 None if !bytes.is_empty() => {
                     file.write_all_at(
                         &bytes,
-                        self.geometry.slot_at((first * SLOTS_PER_PAGE) as u32),
+                        self.geometry
+                            .slot_position((run_start * SLOTS_PER_PAGE) as u32),
                     )?;
                     bytes.clear();
                 }

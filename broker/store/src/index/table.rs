@@ -3,7 +3,8 @@
 //!
 //! Only one thread at a time may add records ([`Index::put`]), in log order. Any thread may query.
 //!
-//! Not here: the content of a file (`file`).
+//! Each file is a hash table: *slots* point to chains of *entries*, one entry per key. Its `Geometry` is the number of
+//! each. The module `file` implements the format.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::io::Disk;
 
-/// Result of a query. Only the hashes of the keys were compared.
+/// Result of a query. It may contain false positives, because only the hashes of the keys are compared.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Found {
     /// Offsets of the records in the log. Newest first, if they are all in one file.
@@ -42,7 +43,8 @@ pub struct Index {
     disk: Arc<dyn Disk>,
     /// Oldest first.
     pub(super) files: RwLock<Vec<Arc<IndexFile>>>,
-    /// The keys before this position are in the index. After a crash, the last record may have only some of its keys.
+    /// The position of the next key to index: a record's log offset, and the number of the key within that record.
+    /// After a crash, the last record may have only some of its keys in the index.
     next: Mutex<KeyPosition>,
 }
 
@@ -66,7 +68,7 @@ impl Index {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn load(&self, clean: bool, flushed_timestamp: i64) -> Result<(), StoreError> {
+    pub fn load(&self, was_clean_shutdown: bool, flushed_timestamp: i64) -> Result<(), StoreError> {
         let entries = self
             .disk
             .list(&self.folder)
@@ -83,7 +85,7 @@ impl Index {
             }
             paths.push(path);
         }
-        match self.load_files(&paths, clean, flushed_timestamp) {
+        match self.load_files(&paths, was_clean_shutdown, flushed_timestamp) {
             Err(error) if is_data_loss(&error) => {
                 tracing::warn!(%error, "the index cannot be read: built again from the log");
                 self.files.write().clear();
@@ -96,14 +98,14 @@ impl Index {
     fn load_files(
         &self,
         paths: &[PathBuf],
-        clean: bool,
+        was_clean_shutdown: bool,
         flushed_timestamp: i64,
     ) -> Result<(), StoreError> {
         let open = |path: &PathBuf| {
             IndexFile::open(path.clone(), self.geometry, Arc::clone(&self.disk)).map(Arc::new)
         };
         *self.files.write() = paths.iter().map(open).collect::<Result<_, _>>()?;
-        if !clean {
+        if !was_clean_shutdown {
             self.drop_from(|header| header.end_timestamp > flushed_timestamp)?;
             if let Some(last) = self.last()
                 && !last.rebuild_slots()?
@@ -114,9 +116,9 @@ impl Index {
         }
         let files = self.files.read().clone();
         for (at, file) in files.iter().enumerate() {
-            // After an unclean stop, the last file's slots were rebuilt only in memory, so those on disk cannot be
-            // checked.
-            let is_rebuilt = !clean && at + 1 == files.len();
+            // The argument of `fits_geometry` says whether to check the slots on disk. After an unclean stop, those of
+            // the last file are stale, because they were rebuilt only in memory.
+            let is_rebuilt = !was_clean_shutdown && at + 1 == files.len();
             if !file.fits_geometry(!is_rebuilt)? {
                 tracing::warn!(path = %file.path().display(), "the index file was made with another maxHashSlotNum: built again from the log");
                 (at..files.len()).try_for_each(|_| self.delete_last())?;
@@ -137,9 +139,10 @@ impl Index {
 
     /// Drops the file that should have the keys of the record at `physical`, and all later ones.
     pub(crate) fn drop_damaged(&self, physical: i64) -> Result<(), StoreError> {
-        // Also drop from the first file that is not full: it is the last one, or its header is corrupt.
+        // Files are filled in order, so a file that is not full is either the last one or has a corrupt header. Drop
+        // from such a file on, whatever offsets it claims.
         self.drop_from(|header| {
-            header.end_physical >= physical || header.count < self.geometry.entries
+            header.end_physical >= physical || header.next_entry < self.geometry.entries
         })?;
         self.recover_next_position()
     }
@@ -177,11 +180,11 @@ impl Index {
         if let Some(last) = self.last() {
             next.physical = last.header().end_physical;
             for file in self.files.read().iter().rev() {
-                let in_file = file.entries_at_end_of(next.physical)?;
+                let in_file = file.count_trailing_entries_of(next.physical)?;
                 next.number += in_file;
-                // A file has `count - 1` entries. If some belong to an earlier record, older files have no keys of this
-                // one.
-                if in_file + 1 < file.header().count {
+                // Stop if this file also has entries of an earlier record, since older files then have no keys of the
+                // last record. (A file has `count - 1` entries, because entry 0 is unused.)
+                if in_file + 1 < file.header().next_entry {
                     break;
                 }
             }
@@ -210,8 +213,8 @@ impl Index {
         self.put_keys(&keys)
     }
 
-    /// As [`Index::put`], for the keys of many records. This takes the locks once, and the cache misses of the slots
-    /// overlap.
+    /// As [`Index::put`], for the keys of many records. This is faster: it takes the locks once, and the CPU can fetch
+    /// several slots from memory in parallel.
     pub(crate) fn put_keys(&self, keys: &[Key]) -> Result<(), StoreError> {
         let mut file = match self.last() {
             Some(file) => file,
@@ -226,7 +229,7 @@ impl Index {
         Ok(())
     }
 
-    /// Writes the entries added so far.
+    /// Writes the buffered entries to the file, without syncing it.
     ///
     /// # Errors
     /// When the disk fails, or is full.
@@ -234,7 +237,8 @@ impl Index {
         self.last().map_or(Ok(()), |last| last.write_entries())
     }
 
-    /// Writes the index to disk. Returns the store time of the newest record on disk, for the checkpoint.
+    /// Writes and syncs the index. Returns the store time of the newest record on disk, for the checkpoint, or `None`
+    /// if there is no file.
     ///
     /// # Errors
     /// When the disk fails.

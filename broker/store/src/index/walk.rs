@@ -9,7 +9,7 @@ use crate::error::StoreError;
 
 /// Number of entries read at a time.
 const ENTRIES_PER_READ: u32 = 1_000;
-/// Number of entries that are checked to find out the sizes of a file.
+/// Number of entries that are checked to test a guessed geometry.
 const GEOMETRY_SAMPLE_ENTRIES: u32 = 256;
 
 /// An index entry with its number in the file.
@@ -17,33 +17,35 @@ const GEOMETRY_SAMPLE_ENTRIES: u32 = 256;
 pub(crate) struct NumberedEntry {
     pub(crate) number: u32,
     pub(crate) key_hash: i32,
+    /// The commit log offset of the entry's record.
     pub(crate) physical: i64,
 }
 
 /// Reads a part of a file: path, offset, maximum length.
 pub(crate) type ReadFn<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
-/// Reads the entries that the header counts.
+/// Iterates over a file's entries, as many as its header states, and checks their chain links on the way.
 #[derive(Debug)]
 pub(crate) struct IndexEntries {
     path: PathBuf,
     geometry: Geometry,
     header: Header,
-    next: u32,
-    block: Vec<u8>,
-    block_from: u32,
+    next_number: u32,
+    buffer: Vec<u8>,
+    first_buffered_number: u32,
     /// The newest entry of each chain, among those read so far.
-    heads: Vec<u32>,
+    chain_heads: Vec<u32>,
+    /// The first inconsistency found.
     problem: Option<String>,
 }
 
 impl IndexEntries {
-    pub(crate) fn new(path: PathBuf, head: &[u8], (slots, entries): (u32, u32)) -> Self {
+    pub(crate) fn new(path: PathBuf, header_bytes: &[u8], (slots, entries): (u32, u32)) -> Self {
         let geometry = Geometry {
             slots: slots.max(1),
             entries: entries.max(2),
         };
-        let (header, problem) = match head.first_chunk::<HEADER_LEN>() {
+        let (header, problem) = match header_bytes.first_chunk::<HEADER_LEN>() {
             Some(head) => (Header::decode(head, geometry), None),
             None => (Header::following(0, 0), Some("no header".to_owned())),
         };
@@ -51,10 +53,10 @@ impl IndexEntries {
             path,
             geometry,
             header,
-            next: 1,
-            block: Vec::new(),
-            block_from: 1,
-            heads: Vec::new(),
+            next_number: 1,
+            buffer: Vec::new(),
+            first_buffered_number: 1,
+            chain_heads: Vec::new(),
             problem,
         }
     }
@@ -65,35 +67,40 @@ impl IndexEntries {
 
     /// The next entry; `None` at the end.
     pub(crate) fn next(&mut self, read: ReadFn<'_>) -> Result<Option<NumberedEntry>, StoreError> {
-        if self.next >= self.header.count {
+        if self.next_number >= self.header.next_entry {
             return Ok(None);
         }
-        let at = |this: &Self| (this.next - this.block_from) as usize * ENTRY_LEN;
-        if self.block.get(at(self)..at(self) + ENTRY_LEN).is_none() {
-            let count = ENTRIES_PER_READ.min(self.header.count - self.next);
-            self.block_from = self.next;
-            self.block = read(
+        let position_in_buffer =
+            |this: &Self| (this.next_number - this.first_buffered_number) as usize * ENTRY_LEN;
+        if self
+            .buffer
+            .get(position_in_buffer(self)..position_in_buffer(self) + ENTRY_LEN)
+            .is_none()
+        {
+            let count = ENTRIES_PER_READ.min(self.header.next_entry - self.next_number);
+            self.first_buffered_number = self.next_number;
+            self.buffer = read(
                 &self.path,
-                self.geometry.entry_at(self.next),
+                self.geometry.entry_position(self.next_number),
                 count as usize * ENTRY_LEN,
             )?;
         }
         let Some(bytes) = self
-            .block
-            .get(at(self)..)
+            .buffer
+            .get(position_in_buffer(self)..)
             .and_then(|rest| rest.first_chunk::<ENTRY_LEN>())
         else {
             self.problem
-                .get_or_insert_with(|| format!("it ends before entry {}", self.next));
+                .get_or_insert_with(|| format!("it ends before entry {}", self.next_number));
             return Ok(None);
         };
-        let (entry, number) = (Entry::decode(bytes), self.next);
-        self.next += 1;
-        if self.heads.is_empty() {
-            self.heads = vec![0; self.geometry.slots as usize];
+        let (entry, number) = (Entry::decode(bytes), self.next_number);
+        self.next_number += 1;
+        if self.chain_heads.is_empty() {
+            self.chain_heads = vec![0; self.geometry.slots as usize];
         }
         let head = self
-            .heads
+            .chain_heads
             .get_mut(self.geometry.slot_of(entry.key_hash) as usize);
         if let Some(head) = head {
             if entry.key_hash < 0 || u32::try_from(entry.previous) != Ok(*head) {
@@ -113,23 +120,23 @@ impl IndexEntries {
         }))
     }
 
-    /// Called after the last entry. Returns what is wrong inside the file, if anything. With `slots`, the slots are
-    /// checked too.
+    /// Called after the last entry. Returns the first inconsistency in the file, if any. With `check_slots`, also
+    /// verifies that each slot points to the newest entry of its chain.
     pub(crate) fn finish(
         &mut self,
-        slots: bool,
+        check_slots: bool,
         read: ReadFn<'_>,
     ) -> Result<Option<String>, StoreError> {
-        if self.problem.is_none() && slots && !self.heads.is_empty() {
+        if self.problem.is_none() && check_slots && !self.chain_heads.is_empty() {
             let mut slot = 0;
             while slot < self.geometry.slots {
                 let len = (self.geometry.slots - slot) as usize * SLOT_LEN as usize;
-                let bytes = read(&self.path, self.geometry.slot_at(slot), len)?;
+                let bytes = read(&self.path, self.geometry.slot_position(slot), len)?;
                 if bytes.len() < SLOT_LEN as usize {
                     break;
                 }
                 for value in bytes.as_chunks::<4>().0 {
-                    let head = self.heads.get(slot as usize).copied().unwrap_or(0);
+                    let head = self.chain_heads.get(slot as usize).copied().unwrap_or(0);
                     if u32::from_be_bytes(*value) != head && self.problem.is_none() {
                         let actual = u32::from_be_bytes(*value);
                         self.problem = Some(format!(
@@ -140,7 +147,7 @@ impl IndexEntries {
                 }
             }
         }
-        self.heads = Vec::new();
+        self.chain_heads = Vec::new();
         Ok(self.problem.take())
     }
 }
@@ -171,9 +178,12 @@ pub(crate) fn find_index_sizes(
 /// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
 /// file without entries.
 ///
-/// Tries each split of the file's length into slots and entries, fewest entries first. That order matters. With too few
-/// entries, the last entry is looked up in the zeroed rest of the file, so the guess is rejected at once. With too
-/// many, an earlier entry is read instead, which could pass if it is another key of the same record.
+/// Tries each split of the file's length into slots and entries, fewest entries first, because only that direction
+/// reliably rejects wrong guesses:
+///
+/// - With too few entries, the entry area seems to start later than it does. The last entry is then read from the
+///   unused, zeroed part of the file, and the guess fails.
+/// - With too many, an earlier entry is read in its place. That could pass, if it is another key of the same record.
 fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let head: &[u8; HEADER_LEN] = bytes.first_chunk()?;
     let after_header = (bytes.len() - HEADER_LEN) as u64;
@@ -187,7 +197,7 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
         entries: u32::MAX,
     };
     let header = Header::decode(head, unlimited);
-    (header.count..)
+    (header.next_entry..)
         .map_while(with_entries)
         .find(|geometry| is_consistent(bytes, &header, *geometry))
         .map(|geometry| (geometry.slots, geometry.entries))
@@ -197,36 +207,38 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
 /// order and have plausible links and slots.
 fn is_consistent(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
     let entry = |number: u32| {
-        let at = usize::try_from(geometry.entry_at(number)).ok()?;
+        let at = usize::try_from(geometry.entry_position(number)).ok()?;
         bytes
             .get(at..)
             .and_then(|rest| rest.first_chunk())
             .map(Entry::decode)
     };
-    let slot_of = |entry: &Entry| {
-        let at = usize::try_from(geometry.slot_at(geometry.slot_of(entry.key_hash))).ok()?;
+    let slot_value_for = |entry: &Entry| {
+        let at = usize::try_from(geometry.slot_position(geometry.slot_of(entry.key_hash))).ok()?;
         bytes
             .get(at..)
             .and_then(|rest| rest.first_chunk())
             .map(|value| u32::from_be_bytes(*value))
     };
-    // An unused entry is all zeros, so it seems to belong to the first record of the log.
+    // Exclude an unused entry: it is all zeros, and so would match a header whose last record is at log offset 0.
     let is_last =
         |entry: Entry| entry.physical == header.end_physical && entry.encode() != [0; ENTRY_LEN];
-    if header.count < 2 || !entry(header.count - 1).is_some_and(is_last) {
+    if header.next_entry < 2 || !entry(header.next_entry - 1).is_some_and(is_last) {
         return false;
     }
-    let mut before = i64::MIN;
-    (1..header.count.min(GEOMETRY_SAMPLE_ENTRIES)).all(|number| {
+    let mut previous_log_offset = i64::MIN;
+    (1..header.next_entry.min(GEOMETRY_SAMPLE_ENTRIES)).all(|number| {
         let Some(entry) = entry(number) else {
             return false;
         };
-        let forward = entry.physical >= before && entry.physical <= header.end_physical;
-        before = entry.physical;
+        let is_in_log_order =
+            entry.physical >= previous_log_offset && entry.physical <= header.end_physical;
+        previous_log_offset = entry.physical;
         // Chains start with the newest entry, so the slot contains this entry or a later one.
-        forward
+        is_in_log_order
             && entry.key_hash >= 0
             && u32::try_from(entry.previous).is_ok_and(|previous| previous < number)
-            && slot_of(&entry).is_some_and(|newest| newest >= number && newest < header.count)
+            && slot_value_for(&entry)
+                .is_some_and(|newest| newest >= number && newest < header.next_entry)
     })
 }

@@ -22,9 +22,9 @@ pub use simulated::{Operation, SimulatedDisk};
 use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
-/// Zeros are written in pieces of this size, which fits into the processor's caches. Larger pieces are flushed
-/// faster, but the kernel takes fresh memory for each of them. On a virtual machine a fresh page costs about 12 µs,
-/// and a recently used one 1 µs.
+/// Zeros are written in pieces of this size, which fits into the processor's caches. Larger writes would be flushed
+/// faster, but the kernel allocates previously unused memory for them. On a virtual machine such a page costs about 12
+/// µs, against 1 µs for a recently used one.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
 /// Writes zeros to a range, [`ZEROS_LEN`] bytes at a time.
@@ -122,7 +122,7 @@ pub trait Disk: Debug + Send + Sync {
     /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Syncs the names in a folder.
+    /// Fsyncs a folder, which makes the creation, renaming and deletion of its files durable.
     ///
     /// # Errors
     /// Any I/O error.
@@ -140,20 +140,21 @@ pub trait Disk: Debug + Send + Sync {
     /// Any I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
-    /// An id that changes with each start of the machine, which loses the page cache; empty if it is unknown.
+    /// An id that changes with each boot of the machine, and so reveals that the page cache was lost. Empty if it is
+    /// unknown.
     fn boot_id(&self) -> String {
         let id = minimq_common::system::read_proc("sys/kernel/random/boot_id");
         id.unwrap_or_default().trim().to_owned()
     }
 
-    /// Takes the exclusive lock of a store, on the same bytes as a 4.9.8 broker. `WouldBlock` if another process has
-    /// it. Dropping the returned value releases the lock.
+    /// Takes the exclusive lock on a store's lock file. It locks the same byte range as a RocketMQ 4.9.8 broker, so the
+    /// two exclude each other. `WouldBlock` if another process has it. Dropping the returned value releases the lock.
     ///
     /// # Errors
     /// Any I/O error.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 
-    /// Where stores on this disk keep their open files.
+    /// The caches of open files that the stores on this disk share. By default, they are shared by the whole process.
     #[doc(hidden)]
     fn file_caches(&self) -> FileCaches {
         static OF_PROCESS: LazyLock<FileCaches> =
@@ -244,7 +245,8 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Any I/O error.
     fn modified(&self) -> io::Result<SystemTime>;
 
-    /// Maps the whole file. Its first `published` bytes will not change. A file may only be mapped once at a time.
+    /// Memory-maps the whole file. The caller promises that its first `published` bytes will not change any more. A
+    /// file may only be mapped once at a time.
     ///
     /// # Errors
     /// Any I/O error.

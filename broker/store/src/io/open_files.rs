@@ -54,19 +54,21 @@ impl FileCaches {
     }
 }
 
-/// Identifies a file by its sequence of files and the address of its first byte.
+/// Identifies a file by the sequence that it belongs to (such as one consume queue's files) and its start offset in
+/// that sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct FileId {
-    pub(crate) owner: u64,
+    pub(crate) sequence_id: u64,
     pub(crate) start: i64,
 }
 
-/// Open files. If there are too many, closes one that was not used recently ("second chance").
+/// A cache of open files. When it is full, it closes a file that was not used recently, chosen by the CLOCK (second
+/// chance) algorithm.
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     limit: FileLimit,
     divisor: usize,
-    next_owner: AtomicU64,
+    next_sequence_id: AtomicU64,
     clock: Mutex<Clock>,
 }
 
@@ -83,7 +85,7 @@ struct Clock {
 struct Slot {
     id: FileId,
     file: Arc<dyn DiskFile>,
-    used: bool,
+    recently_used: bool,
 }
 
 impl OpenFiles {
@@ -91,7 +93,7 @@ impl OpenFiles {
         Self {
             limit,
             divisor,
-            next_owner: AtomicU64::new(0),
+            next_sequence_id: AtomicU64::new(0),
             clock: Mutex::default(),
         }
     }
@@ -106,9 +108,9 @@ impl OpenFiles {
         self.clock.lock().evictions
     }
 
-    /// Allocates a `FileId::owner` for a new sequence of files.
-    pub(crate) fn new_owner(&self) -> u64 {
-        self.next_owner.fetch_add(1, Ordering::Relaxed)
+    /// Allocates the id for a new sequence of files.
+    pub(crate) fn new_sequence_id(&self) -> u64 {
+        self.next_sequence_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// The file if it is open.
@@ -116,7 +118,7 @@ impl OpenFiles {
         let mut clock = self.clock.lock();
         let index = *clock.index_by_id.get(&id)?;
         let slot = &mut clock.slots[index];
-        slot.used = true;
+        slot.recently_used = true;
         Some(Arc::clone(&slot.file))
     }
 
@@ -125,7 +127,7 @@ impl OpenFiles {
         let slot = Slot {
             id,
             file,
-            used: false,
+            recently_used: false,
         };
         let capacity = self.capacity();
         // Closing may take long, so the file is dropped after the lock is released.
@@ -145,7 +147,8 @@ impl OpenFiles {
 }
 
 impl Clock {
-    /// Returns the files to close. There are several if the limit was lowered.
+    /// Inserts a file, and returns the evicted ones for the caller to close. There are several if the limit was
+    /// lowered.
     fn insert(&mut self, slot: Slot, capacity: usize) -> Vec<Slot> {
         let mut closed = Vec::from_iter(self.remove(slot.id));
         while self.slots.len() >= capacity {
@@ -163,7 +166,7 @@ impl Clock {
         loop {
             self.hand = (self.hand + 1) % self.slots.len();
             let slot = &mut self.slots[self.hand];
-            if !std::mem::take(&mut slot.used) {
+            if !std::mem::take(&mut slot.recently_used) {
                 return self.hand;
             }
         }
@@ -194,12 +197,18 @@ mod tests {
     fn the_number_of_open_files_is_limited_and_used_ones_are_kept() {
         let files = OpenFiles::new(FileLimit::Fixed(4), 1);
         let hot = FileId {
-            owner: files.new_owner(),
+            sequence_id: files.new_sequence_id(),
             start: 0,
         };
         files.insert(hot, file());
         for start in 1..100 {
-            files.insert(FileId { owner: 7, start }, file());
+            files.insert(
+                FileId {
+                    sequence_id: 7,
+                    start,
+                },
+                file(),
+            );
             assert!(files.len() <= 4);
             assert!(
                 files.get(hot).is_some(),
@@ -209,24 +218,61 @@ mod tests {
         assert!(
             files
                 .get(FileId {
-                    owner: 7,
+                    sequence_id: 7,
                     start: 99
                 })
                 .is_some()
         );
-        assert!(files.get(FileId { owner: 7, start: 1 }).is_none());
+        assert!(
+            files
+                .get(FileId {
+                    sequence_id: 7,
+                    start: 1
+                })
+                .is_none()
+        );
     }
 
     #[test]
     fn a_deleted_file_is_closed_and_the_others_stay_open() {
         let files = OpenFiles::new(FileLimit::Fixed(3), 1);
         for start in 0..3 {
-            files.insert(FileId { owner: 1, start }, file());
+            files.insert(
+                FileId {
+                    sequence_id: 1,
+                    start,
+                },
+                file(),
+            );
         }
-        files.remove(FileId { owner: 1, start: 0 });
-        assert!(files.get(FileId { owner: 1, start: 0 }).is_none());
-        assert!(files.get(FileId { owner: 1, start: 1 }).is_some());
-        assert!(files.get(FileId { owner: 1, start: 2 }).is_some());
+        files.remove(FileId {
+            sequence_id: 1,
+            start: 0,
+        });
+        assert!(
+            files
+                .get(FileId {
+                    sequence_id: 1,
+                    start: 0
+                })
+                .is_none()
+        );
+        assert!(
+            files
+                .get(FileId {
+                    sequence_id: 1,
+                    start: 1
+                })
+                .is_some()
+        );
+        assert!(
+            files
+                .get(FileId {
+                    sequence_id: 1,
+                    start: 2
+                })
+                .is_some()
+        );
         assert_eq!(files.len(), 2);
     }
 }

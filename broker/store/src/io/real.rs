@@ -103,13 +103,13 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
-        // A record lock belongs to the process, which loses it when it closes *any* descriptor of the file. So a second
-        // store in this process must be refused before it opens the file.
+        // A POSIX `fcntl` lock belongs to the process, which loses it when it closes *any* descriptor of the file. So a
+        // second store in this process must be refused before it opens the file.
         let folder = path
             .parent()
             .map_or_else(|| Ok(PathBuf::from(".")), fs::canonicalize)?;
-        let name = folder.join(path.file_name().unwrap_or_default());
-        let name = LockFileClaim::claim(name)?;
+        let canonical_path = folder.join(path.file_name().unwrap_or_default());
+        let claim = LockFileClaim::claim(canonical_path)?;
         let mut file = File::options()
             .read(true)
             .write(true)
@@ -123,7 +123,7 @@ impl Disk for RealDisk {
         file.write_all(b"lock")?;
         file.set_len(4)?;
         file.sync_data()?;
-        Ok(Box::new((file, name)))
+        Ok(Box::new((file, claim)))
     }
 }
 
@@ -134,7 +134,7 @@ pub(crate) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 
 /// Whether a broker, in this process or another one, has opened the store with this `lock` file. Changes nothing.
 pub(crate) fn is_in_use(lock: &Path) -> io::Result<bool> {
-    // Closing a descriptor of the file would release a lock that this process holds.
+    // Check this process first, without opening the file: closing it again would release this process's lock.
     if LockFileClaim::is_claimed(lock) {
         return Ok(true);
     }
@@ -267,11 +267,13 @@ impl DiskFile for RealFile {
         self.0.metadata()?.modified()
     }
 
+    /// Maps the whole file. Its first `published` bytes are already written, and visible to readers.
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let len = usize::try_from(self.len()?)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
-        // On a copy-on-write file system, a write through a shared mapping would kill the process if the disk is full.
-        // There the mapping is a private copy, and `save` writes to the file.
+        // A file system that overwrites blocks in place can use a shared mapping. On a copy-on-write file system, each
+        // write needs a new block, so a write through a shared mapping would kill the process (SIGBUS) if the disk is
+        // full. There the mapping is private, and `save` writes the data to the file.
         if system::writes_in_place(&self.0)? {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }
@@ -279,8 +281,8 @@ impl DiskFile for RealFile {
         LOGGED.call_once(|| {
             tracing::info!("the commit log's file system may need new blocks for each write: messages are written by system calls, which is a little slower than on ext4 or XFS");
         });
-        // Probe for shared mappings, and fail without them: on such a file system, the private mapping below would not
-        // show what is written to the file.
+        // Fail if the file system does not support shared mappings at all. On such a file system, the private mapping
+        // below would not show what `save` writes to the file.
         drop(map_file(&self.0, len)?);
         let file = self.0.try_clone()?;
         let save = move |bytes: &[u8], at: usize| file.write_all_at(bytes, at as u64);

@@ -3,8 +3,9 @@
 //! Each file has a live image, which programs read, and a durable one, which is left after a power cut. They differ in
 //! the 512-byte sectors written since the last sync. A cut keeps any subset of these sectors.
 //!
-//! Names behave as on a journalling file system: files are created, renamed and removed in order, and a cut keeps the
-//! first few of the changes since the last [`Disk::sync_folder`]. The length of a file becomes durable with its data.
+//! Directory entries behave as on a journalling file system: files are created, renamed and removed in order, and a
+//! power cut keeps some prefix of the changes since the last [`Disk::sync_folder`]. The length of a file becomes
+//! durable with its data.
 //!
 //! The disk can also be full, fail, hang, or lose its power in the middle of an operation: see [`SimulatedDisk::fail`],
 //! [`SimulatedDisk::set_capacity`], [`SimulatedDisk::hold_syncs`], [`SimulatedDisk::fail_power_before`].
@@ -123,7 +124,7 @@ struct FaultRules {
     maps_copies: bool,
     used: u64,
     refused_allocations: u64,
-    /// Number of changes that were started.
+    /// Number of modifying operations ("changes") started so far.
     changes: u64,
     /// From this change on there is no power.
     powerless_from: Option<u64>,
@@ -170,7 +171,7 @@ impl SimulatedDisk {
             .push((operation, path_part.into(), errno));
     }
 
-    /// Removes all errors and actions that were set.
+    /// Removes all injected errors, a scheduled power cut, and the hooks set with `before_change`.
     pub fn heal(&self) {
         let mut rules = self.faults.rules.lock();
         rules.failing.clear();
@@ -215,7 +216,8 @@ impl SimulatedDisk {
         self.faults.rules.lock().reserved = bytes;
     }
 
-    /// From now on, a mapping is a private copy of its file, as on copy-on-write file systems.
+    /// From now on, mapping a file gives a private copy whose changes are saved with explicit writes. The store works
+    /// that way on copy-on-write file systems.
     pub fn map_copies(&self) {
         self.faults.rules.lock().maps_copies = true;
     }
@@ -299,7 +301,7 @@ impl SimulatedDisk {
         self.state.lock().live.files.keys().cloned().collect()
     }
 
-    fn change(state: &mut State, change: NameChange) {
+    fn apply_name_change(state: &mut State, change: NameChange) {
         state.live.apply(&change);
         state.pending.push(change);
     }
@@ -357,7 +359,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.faults.check(Operation::Allocate, path)?;
+        self.faults.begin_operation(Operation::Allocate, path)?;
         let mut state = self.state.lock();
         if let Some(file) = state.live.files.get(path) {
             return Ok(Arc::new(OpenFile {
@@ -375,7 +377,7 @@ impl Disk for SimulatedDisk {
             Vec::new(),
             Arc::clone(&self.faults),
         ));
-        Self::change(
+        Self::apply_name_change(
             &mut state,
             NameChange::Add(path.to_owned(), Arc::clone(&file)),
         );
@@ -432,17 +434,17 @@ impl Disk for SimulatedDisk {
             .filter(|path| !state.live.folders.contains(*path))
             .collect();
         for path in missing.into_iter().rev() {
-            Self::change(&mut state, NameChange::AddFolder(path.to_owned()));
+            Self::apply_name_change(&mut state, NameChange::AddFolder(path.to_owned()));
         }
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.faults.check(Operation::Remove, path)?;
+        self.faults.begin_operation(Operation::Remove, path)?;
         let mut state = self.state.lock();
         if let Some(file) = state.live.files.get(path) {
-            self.faults.free_space(file.len() as u64);
-            Self::change(&mut state, NameChange::Remove(path.to_owned()));
+            self.faults.release_space(file.len() as u64);
+            Self::apply_name_change(&mut state, NameChange::Remove(path.to_owned()));
         }
         Ok(())
     }
@@ -450,17 +452,17 @@ impl Disk for SimulatedDisk {
     fn remove_folder(&self, folder: &Path) -> io::Result<()> {
         self.faults.begin_change()?;
         let mut state = self.state.lock();
-        let used = state
+        let has_children = state
             .live
             .files
             .keys()
             .chain(&state.live.folders)
             .any(|path| path.parent() == Some(folder));
-        if used {
+        if has_children {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
         if state.live.folders.contains(folder) {
-            Self::change(&mut state, NameChange::RemoveFolder(folder.to_owned()));
+            Self::apply_name_change(&mut state, NameChange::RemoveFolder(folder.to_owned()));
         }
         Ok(())
     }
@@ -471,7 +473,7 @@ impl Disk for SimulatedDisk {
         if !state.live.files.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        Self::change(
+        Self::apply_name_change(
             &mut state,
             NameChange::Rename(from.to_owned(), to.to_owned()),
         );
@@ -479,7 +481,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        self.faults.check(Operation::Sync, folder)?;
+        self.faults.begin_operation(Operation::Sync, folder)?;
         let mut state = self.state.lock();
         for change in std::mem::take(&mut state.pending) {
             state.durable.apply(&change);
@@ -549,7 +551,7 @@ impl Faults {
         }
     }
 
-    fn check(&self, operation: Operation, path: &Path) -> io::Result<()> {
+    fn begin_operation(&self, operation: Operation, path: &Path) -> io::Result<()> {
         if operation != Operation::Read {
             self.begin_change()?;
         }
@@ -578,7 +580,7 @@ impl Faults {
         Ok(())
     }
 
-    fn free_space(&self, bytes: u64) {
+    fn release_space(&self, bytes: u64) {
         let mut rules = self.rules.lock();
         rules.used = rules.used.saturating_sub(bytes);
     }
@@ -620,8 +622,8 @@ impl SimulatedFile {
         self.live.lock().len()
     }
 
-    /// End of the readable bytes: the region's published end, or the whole file without a region.
-    fn readable(&self) -> usize {
+    /// End of the readable bytes: the mapping's published end, or `usize::MAX` if the file is not mapped.
+    fn readable_end(&self) -> usize {
         match self
             .region
             .lock()
@@ -636,7 +638,7 @@ impl SimulatedFile {
     fn live_content(&self) -> Vec<u8> {
         let live = Arc::clone(&self.live.lock());
         let mut content = vec![0; live.len()];
-        let end = self.readable().min(content.len());
+        let end = self.readable_end().min(content.len());
         live.read(content.get_mut(..end).unwrap_or_default(), 0);
         content
     }
@@ -669,7 +671,7 @@ impl SimulatedFile {
         if len > live.len() {
             self.faults.allocate_space((len - live.len()) as u64)?;
         } else {
-            self.faults.free_space((live.len() - len) as u64);
+            self.faults.release_space((live.len() - len) as u64);
         }
         let mut content = vec![0; live.len().min(len)];
         live.read(&mut content, 0);
@@ -694,7 +696,9 @@ impl fmt::Debug for OpenFile {
 
 impl OpenFile {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file.faults.check(Operation::Write, &self.path)?;
+        self.file
+            .faults
+            .begin_operation(Operation::Write, &self.path)?;
         let end = offset as usize + bytes.len();
         if end > self.file.len() {
             self.file.resize(end)?;
@@ -711,12 +715,16 @@ impl DiskFile for OpenFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.faults.check(Operation::Allocate, &self.path)?;
+        self.file
+            .faults
+            .begin_operation(Operation::Allocate, &self.path)?;
         self.file.resize(len as usize)
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.file.faults.check(Operation::Allocate, &self.path)?;
+        self.file
+            .faults
+            .begin_operation(Operation::Allocate, &self.path)?;
         self.file
             .resize(self.file.len().max((offset + len) as usize))
     }
@@ -727,7 +735,9 @@ impl DiskFile for OpenFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.faults.check(Operation::Read, &self.path)?;
+        self.file
+            .faults
+            .begin_operation(Operation::Read, &self.path)?;
         Ok(self.file.live.lock().read(buffer, offset as usize))
     }
 
@@ -741,9 +751,11 @@ impl DiskFile for OpenFile {
 
     fn sync_data(&self) -> io::Result<()> {
         // Only bytes that were published before the sync are durable after it.
-        let published = self.file.readable();
+        let published = self.file.readable_end();
         self.file.faults.wait_while_syncs_blocked();
-        self.file.faults.check(Operation::Sync, &self.path)?;
+        self.file
+            .faults
+            .begin_operation(Operation::Sync, &self.path)?;
         let live = Arc::clone(&self.file.live.lock());
         let mut durable = self.file.durable.lock();
         durable.resize(live.len(), 0);

@@ -1,8 +1,11 @@
 //! Persists the data loss that recovery has found, before the bytes after the end of the commit log are erased.
 //!
-//! A replicated store lists lost ranges for repair from another broker. A standalone store gives them up. If it has
-//! lost the start or the end of its log, it raises an *alarm*: a file in `cut/` that the health check reports.
-//! The *torn tail* is the incomplete end of the log that a crash explains.
+//! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
+//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a file in the quarantine folder
+//! `cut/` that the health check reports.
+//!
+//! The *torn tail* is the incomplete end of the log that a crash explains. *Trailing* records are intact records found
+//! after the offset at which recovery ends the log.
 
 use std::io;
 use std::ops::Range;
@@ -52,7 +55,10 @@ pub(super) fn record_lost_start(
         )
         .map(drop);
     }
-    let (folders, size) = (LogFolders::of(config), config.mapped_file_size_commit_log);
+    let (folders, size) = (
+        LogFolders::from_config(config),
+        config.mapped_file_size_commit_log,
+    );
     let path_of = |base| folders.path_for_new_file(disk, base, size as i64);
     for path in lost.step_by(size as usize).filter_map(path_of) {
         // The files are sparse, because somebody may have deleted the originals to free a full disk.
@@ -97,8 +103,8 @@ pub(super) fn record_findings(
             kind,
         )
     };
-    // A `Stranded` copy raises the alarm. With `ZerosFrom`, the records of a torn tail may have been flushed and
-    // acknowledged.
+    // Raise the alarm (a `Stranded` copy) if acknowledged records may be gone: the end is lost and no replica has it,
+    // or intact records are truncated that may have been flushed and acknowledged before the crash (`ZerosFrom`).
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
@@ -132,18 +138,18 @@ pub(super) fn record_findings(
 /// The range that the log is known to have had after its recovered end. Excludes the torn tail, and what a slave
 /// truncates on purpose.
 fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Option<Range<i64>> {
-    // Nothing is known if RocketMQ wrote the checkpoint: it moves the end of a log back without erasing the later
-    // records.
+    // A checkpoint without a flushed offset was written by RocketMQ. RocketMQ moves the end of a log back without
+    // erasing the later records, so trailing records prove no loss.
     scan.checkpoint.flushed_offset?;
     let trailing = scanned.trailing;
-    let seen_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
-    let listed_end = damage.undecided().last().map(|part| part.log_range().end);
+    let trailing_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
+    let awaiting_repair_end = damage.undecided().last().map(|part| part.log_range().end);
     // The log reached at least the largest of: the offset below which the crash can have lost nothing, the end of the
     // records found after the recovered end, and the end of the last range that awaits repair.
     let former_end = scan
         .tail
         .safe_offset
-        .max(seen_end.max(listed_end).unwrap_or(0));
+        .max(trailing_end.max(awaiting_repair_end).unwrap_or(0));
     let lost = scanned.report.end.get()..former_end.min(scan.max_end);
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }

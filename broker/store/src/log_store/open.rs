@@ -1,6 +1,9 @@
 //! Opens the commit log of a store, in this order: take the lock; read the files `checkpoint` (what is on disk),
-//! `abort` (present after a crash) and `epochs` (replication state); open the log files; recover; remove what follows
-//! the end of the log; sync; create `abort`; start the threads.
+//! `abort` (present after a crash) and `epochs` (replication state, with the offset at which each master's term began);
+//! open the log files; recover; remove what follows the end of the log; sync; create `abort`; start the threads.
+//!
+//! `derived` stands for the data that is built from the log: the consume queues and the key index. Adding a record to
+//! them is called *dispatching* it.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -10,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::findings::{has_replicas, record_findings, record_lost_start};
-use super::unfinished_restore::check_finished;
+use super::unfinished_restore::refuse_unfinished_restore;
 use super::{LogStore, truncation};
 use crate::append::Appender;
 use crate::checkpoint::{Checkpoint, CheckpointContent, CheckpointFile};
@@ -42,8 +45,8 @@ type WritableFile = (Arc<LogFile>, RegionWriter);
 struct Recovered {
     scanned: ScanResult,
     files: Vec<Arc<LogFile>>,
-    current: Option<WritableFile>,
-    damage: DamageList,
+    writable_file: Option<WritableFile>,
+    corrupt_ranges: DamageList,
     epochs: Epochs,
     /// The checkpoint as it was before this startup.
     checkpoint: CheckpointContent,
@@ -63,7 +66,7 @@ pub(super) fn open(
 ) -> Result<LogStore, StoreError> {
     config.check()?;
     let delay_levels = DelayLevels::of_setting(&config.message_delay_level)?;
-    check_finished(&*disk, &config.store_path_root_dir)?;
+    refuse_unfinished_restore(&*disk, &config.store_path_root_dir)?;
     let lock = lock(&*disk, &config.store_path_root_dir)?;
     let recovered = recover(config, &disk, &delay_levels, derived, progress)?;
     log_report(&recovered.scanned.report);
@@ -90,7 +93,7 @@ fn recover(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Recovered, StoreError> {
     let (disk, root) = (&**shared_disk, &config.store_path_root_dir);
-    let folders = LogFolders::of(config);
+    let folders = LogFolders::from_config(config);
     for folder in folders.writable() {
         disk.create_private_folder(folder)
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
@@ -103,8 +106,8 @@ fn recover(
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     let epochs = Epochs::load(shared_disk, root, clean, sync_flush, &checkpoint)?;
     let size = config.mapped_file_size_commit_log as i64;
-    let mut extended = Vec::new();
-    let mut files = folders.load(shared_disk, size, &mut extended)?;
+    let mut extended_files = Vec::new();
+    let mut files = folders.load(shared_disk, size, &mut extended_files)?;
 
     // A slave may have scheduled a truncation (`cut`) to match its master. If nothing would remain, empty the store.
     let truncate_at = epochs.content().and_then(|content| content.cut);
@@ -117,7 +120,8 @@ fn recover(
         files.clear();
         checkpoint = CheckpointContent::default();
     }
-    // An earlier attempt at this truncation may have been interrupted, leaving the queues as after a crash.
+    // Treat a scheduled truncation like a crash: an earlier attempt at it may have been interrupted, leaving the queues
+    // half truncated.
     let clean = clean && truncate_at.is_none();
     if let Some(at) = truncate_at {
         derived.will_cut(at);
@@ -133,19 +137,20 @@ fn recover(
     }
     if let Some(lost) = lost_start {
         record_lost_start(disk, config, &epochs, lost)?;
-        files = folders.load(shared_disk, size, &mut extended)?;
+        files = folders.load(shared_disk, size, &mut extended_files)?;
     }
     let files = Arc::new(files);
     let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let high_watermark = derived.largest_end().max(ever_dispatched);
-    let damage = DamageList::load(shared_disk, root)?;
+    let corrupt_ranges = DamageList::load(shared_disk, root)?;
     if checkpoint.flushed_offset.is_none() {
-        // A RocketMQ broker has used the store since, and may have written other records over the corrupt ranges.
-        damage.remove(&(0..i64::MAX));
+        // A checkpoint without this offset was last written by RocketMQ, which may have overwritten the listed corrupt
+        // ranges with new records. Forget the list.
+        corrupt_ranges.remove(&(0..i64::MAX));
     }
-    // Before the scan rewrites queue entries, lower the checkpoint to that offset, so that they are written once more
-    // after a crash. Otherwise a crash could leave an old entry with new filter data in `consumequeue_ext`, or the
-    // reverse.
+    // The scan calls this before it rewrites the queue entries of the records from `from` on. A crash during the
+    // rewrite could leave an old entry with new filter data in `consumequeue_ext`, or the reverse. Lowering the
+    // checkpoint first makes the next recovery repeat the rewrite.
     let before_rewind = |from| checkpoint.lower_dispatched_offset(disk, root, from);
     let scan = Scan {
         config,
@@ -154,18 +159,18 @@ fn recover(
         clean,
         tail: TailRule::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
-        known_damage: damage.parts(),
+        known_damage: corrupt_ranges.parts(),
         max_end: truncate_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
-    scanned.report.extended = extended;
+    scanned.report.extended = extended_files;
 
     // Persist what is corrupt or lost before truncation erases the evidence.
-    record_findings(disk, &scan, &scanned, &damage, &epochs)?;
+    record_findings(disk, &scan, &scanned, &corrupt_ranges, &epochs)?;
 
     let end = scanned.report.end.get();
-    let (files, current) = truncate_files(disk, &files, end, &mut scanned.report)?;
+    let (files, writable_file) = truncate_files(disk, &files, end, &mut scanned.report)?;
     // The scan has seen only a part of the log, so complete the next queue offsets from the queues.
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
@@ -173,8 +178,8 @@ fn recover(
     Ok(Recovered {
         scanned,
         files,
-        current,
-        damage,
+        writable_file,
+        corrupt_ranges,
         epochs,
         checkpoint,
         confirmed: checkpoint_file.confirmed,
@@ -212,8 +217,9 @@ fn scan_log(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<ScanResult, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
-    // If the log has lost the record that deleted a topic, undo the deletion: the broker set may continue without it.
-    // If replication brings the record back, it deletes the topic again.
+    // A topic's queues may have been deleted although the log has lost the record of that deletion. The other replicas
+    // may never have seen that record, so restore the queues. If replication brings the record back, it deletes the
+    // topic again.
     if has_replicas(epochs) && derived.undo_deletions(scanned.report.end, &scan.checkpoint)? {
         tracing::warn!("the log has lost the deletion of a topic: rebuilding the topic's queues");
         scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
@@ -241,20 +247,20 @@ fn start(
     let Recovered {
         scanned,
         files,
-        current,
-        damage,
+        writable_file,
+        corrupt_ranges,
         epochs,
-        checkpoint: before,
+        checkpoint: old_checkpoint,
         high_watermark,
         ..
     } = recovered;
     let end = scanned.report.end.get();
     let last_stored = match scanned.last_store_timestamp {
         // The scan found no record, so use the checkpoint's store time.
-        0 => before.physic_timestamp,
+        0 => old_checkpoint.physic_timestamp,
         stored => stored,
     };
-    let next_base = match &current {
+    let next_file_offset = match &writable_file {
         Some((file, _)) => Some(file.end()),
         // The log of an empty slave begins where its master's does, which is not known yet.
         None if config.role == StoreRole::Slave && files.is_empty() => None,
@@ -269,12 +275,12 @@ fn start(
         Arc::clone(&counters),
         Arc::clone(&checkpoint),
     ));
-    let gate = Arc::new(gate(config));
+    let gate = Arc::new(new_gate(config));
     let preallocator = Arc::new(Preallocator::new(
         Arc::clone(&log),
         Arc::clone(&gate),
         config,
-        next_base,
+        next_file_offset,
     ));
     let flusher = Arc::new(Flusher::new(
         Arc::clone(&log),
@@ -288,12 +294,12 @@ fn start(
         Arc::clone(&gate),
         clock,
         config.max_message_size,
-        current,
+        writable_file,
         scanned.queues,
     );
     mark_running(&*disk, config)?;
-    // Update the replication state, if there is one. A slave without a truncation only records the high watermark,
-    // which is the one update that tolerates a full disk.
+    // If the store is replicated, save the high watermark in the file `epochs`. For a slave without a truncation that
+    // is the only change, and it tolerates a full disk. In the other cases the write must succeed.
     let epochs_before_start = epochs.content();
     let is_slave_without_truncation =
         |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
@@ -307,6 +313,7 @@ fn start(
             // The truncation is done. The next startup must not repeat it on the messages that are appended from now
             // on.
             content.cut = None;
+            // Record the high watermark.
             content.note_shown(high_watermark, log.max_offset());
             if config.role == StoreRole::Master {
                 // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
@@ -330,7 +337,7 @@ fn start(
         flusher,
         gate,
         checkpoint,
-        damage: Arc::new(damage),
+        damage: Arc::new(corrupt_ranges),
         epochs,
         epochs_before_start,
         counters,
@@ -339,7 +346,7 @@ fn start(
         preallocator_threads: Mutex::new(preallocator_threads),
         has_panicked: false.into(),
         threads: Mutex::new(threads),
-        lock: Mutex::new(Some(lock)),
+        folder_lock: Mutex::new(Some(lock)),
     })
 }
 
@@ -350,20 +357,25 @@ fn open_checkpoint(
     recovered: &Recovered,
     counters: &Arc<Counters>,
 ) -> Result<Checkpoint, StoreError> {
-    let before = recovered.checkpoint;
+    let old_checkpoint = recovered.checkpoint;
     let end = recovered.scanned.report.end.get();
-    let checkpoint = Checkpoint::open(disk, root, before, Arc::clone(counters))?;
+    let checkpoint = Checkpoint::open(disk, root, old_checkpoint, Arc::clone(counters))?;
     if let Some(first) = recovered.files.first() {
         checkpoint.set_log_start(first.base);
     }
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
-    checkpoint.restart_at(end, recovered.scanned.dispatched_from);
+    checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // An old offset after the end would make the next start take new records for flushed or confirmed.
-    let is_too_high = before.flushed_offset.unwrap_or(0).max(recovered.confirmed) > end;
-    // Without `flushed_offset` the next recovery could not recognise a torn tail, and would ignore the files `damaged`
-    // and `epochs`.
-    let lacks_offset = before.flushed_offset.is_none();
+    // Write the file at once in two cases. First, if it has an offset beyond the log's end: after a crash, new records
+    // below that offset would wrongly count as flushed or confirmed.
+    let is_too_high = old_checkpoint
+        .flushed_offset
+        .unwrap_or(0)
+        .max(recovered.confirmed)
+        > end;
+    // Second, if it has no `flushed_offset`: the next recovery could not recognise a torn tail, and would take the
+    // store for RocketMQ's and ignore the files `damaged` and `epochs`.
+    let lacks_offset = old_checkpoint.flushed_offset.is_none();
     if is_too_high || lacks_offset {
         checkpoint.write()?;
     }
@@ -371,7 +383,7 @@ fn open_checkpoint(
 }
 
 /// The admission gate for appends. A slave's gate refuses producers: a slave takes messages only from its master.
-fn gate(config: &StoreConfig) -> Gate {
+fn new_gate(config: &StoreConfig) -> Gate {
     let gate = Gate::default();
     if config.role == StoreRole::Slave {
         gate.set_slave(Some(Refusal {
@@ -404,8 +416,9 @@ fn truncate_files(
     let last = kept.last().filter(|file| end < file.end());
     if let Some(file) = last {
         let from = file.position_of(end);
-        // A later recovery could take old bytes after the end for records. `allocate` fills holes now, while errors can be reported:
-        // a write to a hole through the mapping would crash on a full disk.
+        // Zero the rest of the file, or a later recovery could mistake old bytes for records. Then allocate any holes
+        // while errors can still be reported: on a full disk, a write to a hole through the mapping would crash the
+        // process.
         file.open()?
             .zero(from, file.size as u64 - from)
             .map_err(|error| StoreError::io(&file.path, "zero", error))?;

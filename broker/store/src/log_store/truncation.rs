@@ -2,8 +2,9 @@
 //! from the beginning.
 //!
 //! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point
-//! are *quarantined* (copied to a file in `cut/`), the file `epochs` records the offset, and recovery truncates the log
-//! there when the store is next opened ([`super::open`]).
+//! are *quarantined* (copied to a file in `cut/`). The point is saved as `cut` in the file `epochs`, which also lists
+//! the log ranges written by successive masters. Recovery truncates the log there when the store is next opened
+//! ([`super::open`]).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,7 +32,7 @@ const DERIVED_FILES: [&str; 2] = ["queues", "damaged"];
 /// The kind of a file in `cut/`, which decides whether the file raises an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuarantineKind {
-    /// No alarm: the messages were not acknowledged as durable, or another broker of the broker set has them.
+    /// No alarm: the messages were not acknowledged as durable, or another replica has them.
     Plain,
     /// The messages may have been acknowledged as durable. The health check reports the file until an operator removes
     /// it.
@@ -84,15 +85,16 @@ impl LogStore {
         let range = point.max(start).get()..end.get();
         let files = Arc::new(self.log().files_in(range.start, range.end));
         let copy = quarantine(&*self.disk, &self.root, &files, range, kind)?;
-        self.update_epochs(|content| {
-            // Forget the epochs (the log ranges of successive masters) that begin in the discarded part.
-            content.end_at(point);
-            content.cut = Some(point);
+        self.update_epochs(|epoch_file| {
+            // Forget the epochs that begin in the discarded part.
+            epoch_file.end_at(point);
+            epoch_file.cut = Some(point);
         })?;
         Ok(Some(copy))
     }
 
-    /// Creates an empty alarm file for a lost end of the log that no other broker could supply.
+    /// Records that the log from `at` on is lost, and that no replica could supply it. Creates an empty `Stranded`
+    /// file, which the health check reports.
     pub(crate) fn record_lost_end(&self, at: i64) -> Result<(), StoreError> {
         quarantine(
             &*self.disk,
@@ -104,17 +106,18 @@ impl LogStore {
         .map(drop)
     }
 
-    /// Makes the next start empty the store, without a copy: for a slave whose messages the master has all deleted by now. This
-    /// store takes no more messages.
+    /// Makes the next start empty the store, without quarantining anything. For a slave so far behind that the master
+    /// has already deleted every message that the slave has. This store takes no more messages.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
     pub fn begin_anew(&self) -> Result<(), StoreError> {
         let _ = self.stop_appends();
-        self.update_epochs(|content| {
-            content.epochs.clear();
-            content.intact = false;
-            content.cut = Some(PhysicalOffset(0));
+        self.update_epochs(|epoch_file| {
+            epoch_file.epochs.clear();
+            // The store no longer has all acknowledged messages.
+            epoch_file.intact = false;
+            epoch_file.cut = Some(PhysicalOffset(0));
         })
     }
 
@@ -209,8 +212,8 @@ pub(super) fn wipe_store(
         remove(&path)?;
     }
     log.iter().try_for_each(|file| remove(&file.path))?;
-    // The checkpoint is deleted last: without it, recovery ignores the truncation point in `epochs`, and would not
-    // repeat a deletion that a crash has interrupted.
+    // Delete the checkpoint last. Recovery honours the truncation point in `epochs` only while a checkpoint exists, so
+    // until here a crash makes the next start repeat the wipe.
     remove(&root.join("checkpoint"))
 }
 

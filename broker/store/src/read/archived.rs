@@ -1,7 +1,8 @@
 //! Reads a queue across two tiers: the local commit log, and the *archive* (object storage or a folder) that holds its
 //! older messages. The log is asked first, and the archive for what the log lacks.
 //!
-//! A failure of the archive is always an error. Any other answer would move a consumer past messages that still exist.
+//! A failure of the archive is always returned as an error. Reporting "no message" instead would move a consumer past
+//! messages that still exist.
 
 use std::fmt::Debug;
 use std::ops::{ControlFlow, Range};
@@ -34,14 +35,15 @@ pub trait Archive: Debug + Send + Sync {
     /// The range of a queue's offsets in the archive, which may have gaps. Never waits.
     fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64>;
 
-    /// Whether a restore of the archive has replaced the topic's local messages at this log offset. Never waits.
+    /// Whether the topic's local messages at the log offset `at` are obsolete, because the topic was restored from an
+    /// archive. Never waits.
     fn replaces(&self, topic: &str, at: i64) -> bool;
 
     /// Calls `visit` with the messages from the request's offset on. The scan may stop after any message.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] if the first message is not in memory and `blocking` does not allow waiting. When the
-    /// archive fails.
+    /// [`ReadError::WouldBlock`] if the first message is not in memory and `blocking` does not allow waiting. Another
+    /// error if the archive fails.
     fn scan(
         &self,
         request: &GetRequest<'_>,
@@ -146,7 +148,7 @@ impl<'a> TieredQueue<'a> {
         }
     }
 
-    /// As [`Reader::store_time`], without the archive.
+    /// The store time of the message at an offset. `None` if the local log does not have it.
     ///
     /// # Errors
     /// When the disk fails.
@@ -160,6 +162,7 @@ impl<'a> TieredQueue<'a> {
             .entries(&queue, offset..offset.saturating_add(1))?
             .pop()
         {
+            // A filler is a placeholder entry for a message that the store does not have.
             Some(entry) if !entry.is_filler() => self.reader.time_at(entry.physical_offset),
             _ => Ok(None),
         }
@@ -182,22 +185,24 @@ impl<'a> TieredQueue<'a> {
             return Ok(None);
         };
         let local = self.local();
-        let first_ms = self.local_time(local.start)?;
+        let first_local_ms = self.local_time(local.start)?;
         // The archive is not needed if the time is after the first local message, or if it has no older messages.
-        if first_ms.is_some_and(|first_ms| first_ms < time_ms || local.start <= archived.start) {
+        if first_local_ms
+            .is_some_and(|first_local_ms| first_local_ms < time_ms || local.start <= archived.start)
+        {
             return Ok(None);
         }
         // The first local message is at or after the time, so it bounds the result. Without one, the queue's end does.
-        let end = if first_ms.is_some() {
+        let upper_bound = if first_local_ms.is_some() {
             local.start
         } else {
             local.end
         };
         let found = archive.first_since(self.topic, self.queue_id, time_ms)?;
-        Ok(found.map(|offset| offset.max(archived.start).min(end)))
+        Ok(found.map(|offset| offset.max(archived.start).min(upper_bound)))
     }
 
-    /// As [`Reader::offset_by_time`], without the archive.
+    /// The offset of the local message whose store time is nearest to `time_ms`.
     ///
     /// # Errors
     /// When the disk fails.
@@ -215,30 +220,35 @@ impl<'a> TieredQueue<'a> {
     }
 
     /// The offset of the message whose store time is nearest to `time_ms`, in either tier.
-    pub(super) fn nearest(self, time_ms: i64) -> Result<i64, StoreError> {
+    pub(super) fn nearest_offset(self, time_ms: i64) -> Result<i64, StoreError> {
         // Search the log first: what retention deletes during that search is then found in the archive.
         let local_nearest = self.nearest_local(time_ms)?;
-        // The result is `later` or its predecessor. Even for a local result, the predecessor may be in the archive.
-        let later = match self.archived_since(time_ms)? {
+        // Find `candidate`, such that the nearest message is either that one or its predecessor. Even if `candidate` is
+        // local, the predecessor may be in the archive.
+        let candidate = match self.archived_since(time_ms)? {
             Some(offset) => offset,
             None if self.needs_archive(local_nearest - 1) => local_nearest,
             None => return Ok(local_nearest),
         };
-        if later <= self.min_offset(self.local().start) {
-            return Ok(later);
+        if candidate <= self.min_offset(self.local().start) {
+            return Ok(candidate);
         }
-        let later_ms = self.store_time(later)?;
-        if later_ms.is_some_and(|later_ms| later_ms <= time_ms) {
-            return Ok(later);
+        let candidate_ms = self.store_time(candidate)?;
+        if candidate_ms.is_some_and(|candidate_ms| candidate_ms <= time_ms) {
+            return Ok(candidate);
         }
-        let is_earlier_nearer = self.store_time(later - 1)?.is_some_and(|earlier_ms| {
-            later_ms
-                .is_none_or(|later_ms| time_ms.abs_diff(earlier_ms) <= time_ms.abs_diff(later_ms))
-        });
-        Ok(later - i64::from(is_earlier_nearer))
+        let is_predecessor_nearer = self
+            .store_time(candidate - 1)?
+            .is_some_and(|predecessor_ms| {
+                candidate_ms.is_none_or(|candidate_ms| {
+                    time_ms.abs_diff(predecessor_ms) <= time_ms.abs_diff(candidate_ms)
+                })
+            });
+        Ok(candidate - i64::from(is_predecessor_nearer))
     }
 
-    /// As [`Reader::get`], for an offset within the queue that the log lacks.
+    /// Serves a [`Reader::get`] from the archive, for an offset that the local log lacks. Appends the matching records
+    /// to `out`.
     pub(super) fn get(
         self,
         request: &GetRequest<'_>,
@@ -266,19 +276,21 @@ impl<'a> TieredQueue<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // Compare with `start` as read above, not with the archive's current start. If old messages were hidden in
-        // between, the consumer would otherwise skip the whole archive as a gap.
-        let has_more = offset >= start
+        // Expiry may advance the archive's start past `offset` at any moment. Testing against that new start would skip
+        // the scan and return `after_gap`, which would move the consumer past the whole archive. So test against
+        // `start` as read above.
+        let should_scan_archive = offset >= start
             && self
                 .archived()
                 .is_some_and(|archived| offset < archived.end.max(local.start));
-        let Some(archive) = self.reader.archive.get().filter(|_| has_more) else {
+        let Some(archive) = self.reader.archive.get().filter(|_| should_scan_archive) else {
             return Ok(result);
         };
-        // The limits for messages in memory apply, because the records are in memory when they are counted.
+        // A read has separate limits for records in memory and on disk. Use the former, since the archive has already
+        // loaded these records.
         let limits = self.reader.limits();
-        let max_count = request.max_count.min(limits.memory_count);
-        let max_bytes = request.max_bytes.min(limits.memory_bytes);
+        let max_count = request.max_count.min(limits.memory_max_count);
+        let max_bytes = request.max_bytes.min(limits.memory_max_bytes);
         let log_end = self.reader.log.max_offset().get();
         let mut scan_budget = MAX_SCANNED.max(max_count);
         archive.scan(request, blocking, &mut |record| {

@@ -1,10 +1,10 @@
 //! A small direct-mapped cache of the blocks that were last read from commit-log files.
 //!
-//! The records of several queues are mixed in the log. Consumers that read old messages of these queues therefore need the
-//! same blocks soon after each other, and each block is only read once.
+//! The records of all queues are interleaved in the log. Consumers that read old messages of different queues therefore
+//! need the same blocks at about the same time, and the cache lets them share one read.
 //!
-//! The broker reads blocks instead of using `sendfile`, because the records of a queue are seldom adjacent. One call
-//! for each record takes 2.7 times the processor time.
+//! `sendfile` is no alternative: a queue's records are seldom adjacent, so it needs one system call per record, which
+//! takes 2.7 times as much CPU time as reading blocks.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,14 +14,15 @@ use parking_lot::Mutex;
 
 use super::pool::BUFFER_LEN;
 
-/// A block is read with this much of the next one, so that the record on their border needs no read of its own.
+/// Each block is read together with this many bytes of the next, so that a record that crosses the boundary usually
+/// needs no second read.
 const OVERLAP: usize = 4096;
 
 /// Blocks start at multiples of this.
 pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
 
-/// Number of blocks that are kept: 17 MiB. Consumers of 8 queues that read as fast as they can are seldom further apart.
-/// With half as many, twice as many blocks are read.
+/// Number of cached blocks (17 MiB in all). Consumers of 8 queues that read at full speed seldom drift further apart in
+/// the log than that. Halving the cache doubles their reads.
 const CACHED_BLOCKS: usize = 256;
 
 /// Bytes of the log in memory, starting at log offset `at`.
@@ -49,19 +50,20 @@ impl Span {
     }
 }
 
-/// The block cache. Only a repair has to invalidate it: nothing else changes the log's bytes while the store is open.
+/// The block cache. It must be invalidated only when a corrupt range is repaired; nothing else changes written log
+/// bytes while the store is open.
 #[derive(Debug)]
 pub(super) struct BlockCache {
     /// Indexed by block number modulo `CACHED_BLOCKS`.
     slots: Box<[Mutex<Span>]>,
-    used: AtomicBool,
+    has_recent_insert: AtomicBool,
 }
 
 impl Default for BlockCache {
     fn default() -> Self {
         Self {
             slots: (0..CACHED_BLOCKS).map(|_| Mutex::default()).collect(),
-            used: AtomicBool::new(false),
+            has_recent_insert: AtomicBool::new(false),
         }
     }
 }
@@ -81,13 +83,13 @@ impl BlockCache {
     pub(super) fn insert(&self, block: &Span) {
         if let Some(slot) = self.slot(block.at) {
             *slot.lock() = block.clone();
-            self.used.store(true, Ordering::Relaxed);
+            self.has_recent_insert.store(true, Ordering::Relaxed);
         }
     }
 
     /// Frees all blocks if none was inserted since the last call. Returns whether it did.
     pub(super) fn clear_if_idle(&self) -> bool {
-        let is_idle = !self.used.swap(false, Ordering::Relaxed);
+        let is_idle = !self.has_recent_insert.swap(false, Ordering::Relaxed);
         if is_idle {
             self.clear();
         }

@@ -14,11 +14,11 @@ use crate::consume_queue::entry::{ENTRY_LEN, entries};
 use crate::consume_queue::{Blocking, ConsumeQueue, ExtUnit, QueueEntry, ReadError};
 use crate::offset::QueueOffset;
 
-/// Maximum number of entries that one call reads, unless more messages are wanted.
+/// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A call that has `TYPICAL_PULL_COUNT` messages ends when they lie in more spans (separately read parts) of the log
-/// than this. Consumers of queues that are interleaved in the log then stay near each other, and find the blocks that
-/// the others have read in the cache.
+/// A span is a contiguous part of the commit log that is read at once. A pull that already has `TYPICAL_PULL_COUNT`
+/// messages stops after this many spans. Consumers of queues that are interleaved in the log then advance at a similar
+/// pace, and find each other's blocks in the cache.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -38,7 +38,7 @@ pub struct GetRequest<'a> {
     pub max_bytes: usize,
 }
 
-/// Result of a call. Names and meanings are those of RocketMQ.
+/// The status of a pull. Names and meanings are those of RocketMQ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GetStatus {
     /// There are messages.
@@ -59,16 +59,16 @@ pub enum GetStatus {
     NoMessageInQueue,
 }
 
-/// Result of a call. The records are in the list that was passed.
+/// The result of `Reader::get`. The records themselves are appended to its `out` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GetResult {
     /// Whether messages were found, and why not.
     pub status: GetStatus,
     /// Offset for the next call.
     pub next_begin_offset: QueueOffset,
-    /// The queue's minimum.
+    /// The offset of the queue's first message.
     pub min_offset: QueueOffset,
-    /// The queue's maximum.
+    /// The offset after the queue's last message.
     pub max_offset: QueueOffset,
     /// Number of messages returned.
     pub count: usize,
@@ -82,8 +82,8 @@ pub struct GetResult {
 
 /// Decides which messages are returned. The store only knows a hash of the tags, so clients compare the text.
 pub trait MessageFilter {
-    /// Checks a queue entry: the hash of the tags, and the extension unit if there is one. `None` means that the unit
-    /// with the hash cannot be read; the message must pass then.
+    /// Checks a queue entry by the hash of its tags, and by its extension unit (a side record with that hash and a
+    /// bloom filter) if it has one. `tags_code` is `None` if the unit cannot be read; the message must pass then.
     fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool;
 
     /// Checks a record whose entry has passed.
@@ -119,8 +119,8 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
-    /// unchanged, but the filter may have been called. When the disk or the archive fails, or the first record is
-    /// damaged and waits for its repair.
+    /// unchanged, but the filter may have been called. Other errors mean that the disk or the archive has failed, or
+    /// that the first record is corrupt and awaits repair.
     pub fn get(
         &self,
         request: &GetRequest<'_>,
@@ -143,8 +143,8 @@ impl Reader {
         result.inspect_err(|_| out.truncate(before))
     }
 
-    /// Checks the offset against the bounds of the queue in both tiers, reads entries into `scratch`, and collects
-    /// their records. `tiers.get` serves the pull from the archive instead.
+    /// Checks the offset against the queue's bounds, reads entries into `scratch`, and collects their records. Offsets
+    /// that only the archive has are passed on to `TieredQueue::get`.
     fn get_from(
         &self,
         queue: Option<&ConsumeQueue>,
@@ -180,11 +180,12 @@ impl Reader {
             return tiers.get(request, filter, blocking, out);
         }
         let Some(queue) = queue else {
-            // The queue has got its first message during this call.
+            // The local queue was missing or empty when this call began, and has received its first message since.
+            // Answer as if that had not arrived yet.
             return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         };
         let entries_to_read = match filter.matches_all() {
-            // The entry after the last message tells how far the consumer is behind.
+            // Read one more entry, whose log offset shows how far the consumer is behind.
             true => request.max_count.max(1).saturating_add(1),
             false => MAX_SCANNED.max(request.max_count),
         };
@@ -210,9 +211,9 @@ impl Reader {
             max_count: request.max_count,
             max_bytes: request.max_bytes,
             span: Span::default(),
-            spans: 0,
-            is_removing: false,
-            last_seen: None,
+            span_count: 0,
+            found_deleted_record: false,
+            last_entry_log_offset: None,
             count: 0,
             bytes: 0,
         };
@@ -224,8 +225,8 @@ impl Reader {
             // The first message is not visible yet, so answer as if the queue ended here.
             return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         }
-        let behind_bytes = scan.last_seen.map_or(0, |at| scan.log_max - at);
-        let status = match (scan.count, scan.is_removing) {
+        let behind_bytes = scan.last_entry_log_offset.map_or(0, |at| scan.log_max - at);
+        let status = match (scan.count, scan.found_deleted_record) {
             (0, false) => GetStatus::NoMatchedMessage,
             (0, true) => GetStatus::MessageWasRemoving,
             _ => GetStatus::Found,
@@ -289,11 +290,11 @@ struct Scan<'a> {
     /// The bytes of the log that were read last. Later records are sliced from them if possible.
     span: Span,
     /// How often `span` has moved to another part of the log.
-    spans: usize,
+    span_count: usize,
     /// Whether the scan has met an entry whose record was just deleted.
-    is_removing: bool,
+    found_deleted_record: bool,
     /// Log offset in the last entry read.
-    last_seen: Option<i64>,
+    last_entry_log_offset: Option<i64>,
     count: usize,
     bytes: usize,
 }
@@ -350,21 +351,22 @@ impl Scan<'_> {
         if entry.physical_offset >= self.high_watermark {
             return Ok(Outcome::Stop);
         }
-        self.last_seen = Some(entry.physical_offset);
-        if self.is_full(entry) {
+        self.last_entry_log_offset = Some(entry.physical_offset);
+        if self.would_exceed_limit(entry) {
             return Ok(Outcome::Stop);
         }
         if !self.passes_filter(entry, filter)? {
-            // Distrust the rejection if the next entry is zeroed. Disk blocks are not aligned with entries, so this
-            // entry's tags code may be partly zeroed too.
+            // The filter has rejected the entry. If the next entry is zeroed, a disk block may be lost. Blocks are not
+            // aligned with entries, so this entry's tags code may be partly zeroed too: have the entry verified instead
+            // of skipping its message.
             return Ok(match entries(rest).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
             });
         }
-        let record = match self.record(entry, rest) {
-            // Return what was found: after `WouldBlock`, the caller would read all these messages again on another
-            // thread.
+        let record = match self.read_record(entry, rest) {
+            // The record needs a blocking read, but the pull has enough messages, so return those. `WouldBlock` would
+            // make the caller read them all again on another thread.
             Err(ReadError::WouldBlock) if self.count >= TYPICAL_PULL_COUNT => {
                 return Ok(Outcome::Stop);
             }
@@ -403,20 +405,21 @@ impl Scan<'_> {
                 outcome => return Ok(outcome),
             }
         }
-        if self.stops_for_archive(index) {
+        if self.update_needs_archive(index) {
             return Ok(Outcome::Stop);
         }
         if !entry.is_filler() {
-            // This fails while another broker may still supply the record, so that the consumer does not skip it.
+            // The record is gone. While a replica may still supply it, the report returns an error, which keeps the
+            // consumer from skipping the message.
             self.reader.report_missing_record(entry.physical_offset)?;
-            self.is_removing |= entry.physical_offset < self.reader.log.min_offset().get();
+            self.found_deleted_record |= entry.physical_offset < self.reader.log.min_offset().get();
         }
         Ok(Outcome::Done)
     }
 
-    /// Whether the archive has the message of an entry whose record the log lacks. This occurs because retention
-    /// deletes a log file before it raises the minimum offsets of the queues.
-    fn stops_for_archive(&mut self, index: usize) -> bool {
+    /// Sets and returns `needs_archive`: whether the archive has the message of an entry whose record the log lacks.
+    /// Such entries exist because retention deletes a log file before it raises the minimum offsets of the queues.
+    fn update_needs_archive(&mut self, index: usize) -> bool {
         self.needs_archive = self
             .tiers
             .archive_containing(self.first_offset + index as i64)
@@ -425,9 +428,11 @@ impl Scan<'_> {
     }
 
     /// Reads the record of an entry. `rest` holds the entries that follow, for read-ahead.
-    fn record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
+    fn read_record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let extent = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
-        let mut room = self.room(entry).saturating_sub(entry.size as usize);
+        let mut room = self
+            .remaining_bytes(entry)
+            .saturating_sub(entry.size as usize);
         let following = entries(rest)
             .map(|next| extent(&next))
             .take_while(|(_, len)| {
@@ -438,32 +443,33 @@ impl Scan<'_> {
         let (reader, before) = (self.reader, self.span.at);
         let record =
             reader.record_of_entry(&mut self.span, extent(entry), following, self.blocking);
-        self.spans += usize::from(self.span.at != before);
+        self.span_count += usize::from(self.span.at != before);
         record
     }
 
-    /// The limits of bytes and of messages for an answer with this message.
+    /// The answer's limits as `(bytes, messages)`. They depend on whether this message is recent enough to be in
+    /// memory.
     fn limits_for(&self, entry: &QueueEntry) -> (usize, usize) {
         let limits = &self.limits;
         match self.log_max - entry.physical_offset <= limits.memory_window {
-            true => (limits.memory_bytes, limits.memory_count),
-            false => (limits.disk_bytes, limits.disk_count),
+            true => (limits.memory_max_bytes, limits.memory_max_count),
+            false => (limits.disk_max_bytes, limits.disk_max_count),
         }
     }
 
     /// How many more bytes an answer with this message may have.
-    fn room(&self, entry: &QueueEntry) -> usize {
+    fn remaining_bytes(&self, entry: &QueueEntry) -> usize {
         let (bytes, _) = self.limits_for(entry);
         bytes.min(self.max_bytes).saturating_sub(self.bytes)
     }
 
     /// Whether the message would exceed a limit. The first message never does.
-    fn is_full(&self, entry: &QueueEntry) -> bool {
+    fn would_exceed_limit(&self, entry: &QueueEntry) -> bool {
         let (_, count) = self.limits_for(entry);
-        let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.spans > MAX_SPANS;
+        let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.span_count > MAX_SPANS;
         self.count > 0
             && (self.count >= self.max_count.min(count)
-                || entry.size as usize > self.room(entry)
+                || entry.size as usize > self.remaining_bytes(entry)
                 || is_scattered)
     }
 

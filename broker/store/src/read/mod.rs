@@ -5,8 +5,8 @@
 //! | [`get`] | messages of a queue from an offset on, with limits and filters |
 //! | `archived` | reads a queue's older messages from the archive (tiered storage) |
 //! | `record` | a record of the log, from memory or from disk |
-//! | `rebuild` | entries that are compared with their records, and rebuilt from the log if they disagree |
-//! | `sparse` | scattered records, without the blocks around them |
+//! | `rebuild` | checks queue entries against their records, and rebuilds wrong ones from the log |
+//! | `sparse` | reads scattered records without the log bytes between them |
 //! | `cursor` | iterates over the entries of a queue |
 //! | `query` | messages by key |
 //! | `blocks` | a cache of recently read blocks of the log |
@@ -54,6 +54,7 @@ pub struct Reader {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
+    /// The known corrupt ranges of the log.
     damage: Arc<DamageList>,
     pub(crate) delay_levels: Arc<DelayLevels>,
     pool: Arc<BufferPool>,
@@ -62,19 +63,19 @@ pub struct Reader {
     pub(crate) archive: OnceLock<Arc<dyn archived::Archive>>,
 }
 
-/// Limits for the result of one call.
+/// Limits for the result of one read. `memory_*` applies to recent messages, and `disk_*` to older ones.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    memory_bytes: usize,
-    memory_count: usize,
-    disk_bytes: usize,
-    disk_count: usize,
-    /// Messages that are closer to the end of the log than this count as in memory.
+    memory_max_bytes: usize,
+    memory_max_count: usize,
+    disk_max_bytes: usize,
+    disk_max_count: usize,
+    /// Messages within this many bytes of the log's end count as recent: they are assumed to be in the page cache.
     memory_window: i64,
     /// Whether a consumer's out-of-range offset stays uncorrected, because a slave may lack messages that its master
     /// has.
     keep_wrong_offsets: bool,
-    query_count: usize,
+    max_query_results: usize,
 }
 
 impl Limits {
@@ -82,13 +83,13 @@ impl Limits {
         let ratio = u64::from(config.access_message_in_memory_max_ratio);
         let window = minimq_common::memory::available() / 100 * ratio;
         Self {
-            memory_bytes: config.max_transfer_bytes_on_message_in_memory,
-            memory_count: config.max_transfer_count_on_message_in_memory,
-            disk_bytes: config.max_transfer_bytes_on_message_in_disk,
-            disk_count: config.max_transfer_count_on_message_in_disk,
+            memory_max_bytes: config.max_transfer_bytes_on_message_in_memory,
+            memory_max_count: config.max_transfer_count_on_message_in_memory,
+            disk_max_bytes: config.max_transfer_bytes_on_message_in_disk,
+            disk_max_count: config.max_transfer_count_on_message_in_disk,
             memory_window: i64::try_from(window).unwrap_or(i64::MAX),
             keep_wrong_offsets: config.role == StoreRole::Slave && !config.offset_check_in_slave,
-            query_count: config.max_msgs_num_batch,
+            max_query_results: config.max_msgs_num_batch,
         }
     }
 }
@@ -127,7 +128,7 @@ impl Reader {
         }
     }
 
-    /// Lets the next readers see what a repair has written.
+    /// Drops the cached log blocks, after a corrupt range has been overwritten with a replica's copy.
     pub(crate) fn invalidate_block_cache(&self) {
         self.blocks.clear();
     }
@@ -136,7 +137,8 @@ impl Reader {
         *self.limits.read()
     }
 
-    /// The offset of the first readable message of a queue; 0 if the queue does not exist.
+    /// The offset of the first readable message of a queue, in the archive or on the local disk; 0 if the queue does
+    /// not exist.
     #[must_use]
     pub fn min_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
         let tiers = self.tiered_queue(topic, queue_id);
@@ -149,8 +151,8 @@ impl Reader {
         QueueOffset(self.tiered_queue(topic, queue_id).local().end)
     }
 
-    /// Whether the message at `offset` is old, and many follow it in its queue. Never waits for the disk, and returns
-    /// false if it would have to.
+    /// Whether a consumer at `offset` is far behind: more than `FAR_BEHIND_MESSAGES` follow, and the message is too old
+    /// to be assumed cached. Returns false if finding out would need a disk read.
     #[must_use]
     #[doc(hidden)]
     pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
@@ -184,7 +186,7 @@ impl Reader {
         timestamp: i64,
     ) -> Result<QueueOffset, StoreError> {
         self.tiered_queue(topic, queue_id)
-            .nearest(timestamp)
+            .nearest_offset(timestamp)
             .map(QueueOffset)
     }
 
@@ -254,9 +256,9 @@ impl Reader {
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let mut span = blocks::Span::default();
         let extent = |(at, len): &(PhysicalOffset, usize)| (at.get(), *len);
-        let read = |(index, first)| {
+        let read = |(index, current)| {
             let following = extents.iter().skip(index + 1).map(extent);
-            self.record_of_entry(&mut span, extent(first), following, Blocking::Allowed)
+            self.record_of_entry(&mut span, extent(current), following, Blocking::Allowed)
         };
         let records = extents.iter().enumerate().map(read);
         records

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use memmap2::MmapMut;
 use parking_lot::Mutex;
 
-/// Length of a buffer that is kept. A longer one is only used once.
+/// Length of a pooled buffer. A longer read gets a buffer of its own, which is not reused.
 pub(super) const BUFFER_LEN: usize = 68 * 1024;
 
 /// Maximum number of buffers kept.
@@ -51,19 +51,22 @@ pub(super) struct BufferPool {
 }
 
 /// A buffer in use. It returns to its pool when it is dropped.
-struct Pooled {
+struct PooledBuffer {
     buffer: Buffer,
-    used: usize,
+    filled_len: usize,
     pool: Arc<BufferPool>,
 }
 
-impl AsRef<[u8]> for Pooled {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
-        self.buffer.bytes().get(..self.used).unwrap_or_default()
+        self.buffer
+            .bytes()
+            .get(..self.filled_len)
+            .unwrap_or_default()
     }
 }
 
-impl Drop for Pooled {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let buffer = std::mem::replace(&mut self.buffer, Buffer::Heap(Vec::new()));
         if let Buffer::Pages(pages) = buffer {
@@ -73,7 +76,8 @@ impl Drop for Pooled {
 }
 
 impl BufferPool {
-    /// Lets `fill` write to a buffer of `len` bytes and return how many it has written.
+    /// Calls `fill` with a buffer of `len` bytes. `fill` returns the number of bytes that it wrote, and those bytes are
+    /// the result.
     pub(super) fn fill_buffer<E>(
         self: &Arc<Self>,
         len: usize,
@@ -83,13 +87,13 @@ impl BufferPool {
             true => self.free.lock().pop(),
             false => None,
         };
-        let mut pooled = Pooled {
+        let mut pooled = PooledBuffer {
             buffer: free.map_or_else(|| Buffer::new(len), Buffer::Pages),
-            used: 0,
+            filled_len: 0,
             pool: Arc::clone(self),
         };
         let buffer = pooled.buffer.bytes_mut().get_mut(..len);
-        pooled.used = fill(buffer.unwrap_or_default())?.min(len);
+        pooled.filled_len = fill(buffer.unwrap_or_default())?.min(len);
         Ok(Bytes::from_owner(pooled))
     }
 

@@ -10,7 +10,8 @@ use super::Reader;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 
-/// If none of the records that the index returns can be read, the query is repeated, up to this many times in all.
+/// The maximum number of index lookups for one query. The lookup is repeated if none of the records that it returns can
+/// be read.
 const MAX_ROUNDS: usize = 3;
 
 /// Result of a query.
@@ -27,8 +28,8 @@ pub struct QueryResult {
 }
 
 impl Reader {
-    /// The newest `max` messages (at most `maxMsgsNumBatch`) of a topic with a key that were stored between `begin` and
-    /// `end`, to the second. Reads the disk.
+    /// Finds the newest `max` messages (at most `maxMsgsNumBatch`) of `topic` that have `key` and were stored between
+    /// `begin` and `end`. These are ms since 1970, but the index resolves only seconds. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the disk fails.
@@ -40,7 +41,13 @@ impl Reader {
         begin: i64,
         end: i64,
     ) -> Result<QueryResult, StoreError> {
-        self.query_unlimited(topic, key, max.min(self.limits().query_count), begin, end)
+        self.query_unlimited(
+            topic,
+            key,
+            max.min(self.limits().max_query_results),
+            begin,
+            end,
+        )
     }
 
     /// The log offsets of the newest `max` records of a topic that may have a key, newest first. Reads only the index.
@@ -56,7 +63,7 @@ impl Reader {
         Ok(found.physical_offsets)
     }
 
-    /// As [`Reader::query`], whatever `maxMsgsNumBatch` is.
+    /// As [`Reader::query`], but `max` is not capped by the setting `maxMsgsNumBatch`.
     ///
     /// # Errors
     /// When the disk fails.
@@ -76,25 +83,25 @@ impl Reader {
                 break;
             }
             found.physical_offsets.sort_unstable();
-            // A record may be in the index twice, because 4.9.8 adds some again after a crash.
+            // A record may be in the index twice, because RocketMQ 4.9.8 indexes some again after a crash.
             found.physical_offsets.dedup();
             result.index_last_update_timestamp = found.last_update_timestamp;
             result.index_last_update_physical_offset = found.last_update_physical;
-            for (n, at) in found.physical_offsets.iter().enumerate() {
+            for (n, log_offset) in found.physical_offsets.iter().enumerate() {
                 let Some(record) = self
-                    .record_at(*at, Blocking::Allowed)
+                    .record_at(*log_offset, Blocking::Allowed)
                     .map_err(ReadError::into_store_error)?
                 else {
-                    // Report the offset, so that the log is checked there. The query does not wait for a repair, since
-                    // the index entry may be what is wrong.
-                    let _ = self.report_missing_record(*at);
+                    // No valid record is at this offset. Report it, so that the log is checked for corruption there. Do
+                    // not wait for a repair, since the index entry may be what is wrong.
+                    let _ = self.report_missing_record(*log_offset);
                     continue;
                 };
                 if n == 0 {
                     end = RecordRef::parse_slice(&record).map_or(end, |r| r.store_timestamp());
                 }
                 result.records.push(record);
-                result.physical_offsets.push(*at);
+                result.physical_offsets.push(*log_offset);
             }
             if !result.records.is_empty() || end < begin {
                 break;

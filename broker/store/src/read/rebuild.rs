@@ -1,8 +1,11 @@
 //! Validates consume-queue entries against the commit log, and rebuilds corrupt ones as soon as a reader meets them.
 //!
 //! An entry is valid only if it leads to a record with its topic, queue and offset. Otherwise the log is scanned
-//! between the nearest valid entries (the *anchors*), and the entries in between are rewritten. A *filler* is an entry
-//! without a message.
+//! between the nearest valid entries (the *anchors*), and the entries in between are rewritten.
+//!
+//! A *filler* is an entry without a message. An entry's *tags code* is the hash of the message's tag, the due time of a
+//! delayed message, or the address of an *extension unit* (optional filter data that holds the real code).
+//! `self.damage` lists the known corrupt ranges of the log.
 
 use std::io;
 use std::ops::Range;
@@ -65,7 +68,7 @@ fn topic_of(record: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The entry of a record, with the plain tags code instead of the address of an extension unit (optional filter data).
+/// The entry of a record, without an extension unit.
 fn entry_of(record: &DispatchRecord<'_>) -> QueueEntry {
     QueueEntry {
         physical_offset: record.physical_offset.get(),
@@ -89,8 +92,9 @@ pub(crate) fn entry_matches_record(
             record.accepts_tags_code(unit.tags_code)
                 && unit.store_timestamp == record.store_timestamp
         }
-        // The entry points to an extension unit that is missing, perhaps because extensions were switched off. That is
-        // harmless, since the message then passes every filter, except for a delayed message, which would seem due.
+        // The entry points to an extension unit that is missing, perhaps because extensions were switched off. An
+        // ordinary message then just passes every filter, so accept the entry. A delayed message would lose its due
+        // time and seem due, so reject it.
         None if is_address(entry.tags_code) => record.topic != SCHEDULE_TOPIC,
         None => record.accepts_tags_code(entry.tags_code),
     })
@@ -211,17 +215,18 @@ impl Reader {
         offset: i64,
         entry: &QueueEntry,
     ) -> bool {
-        let is_in_hole = |end: i64| {
+        let is_in_corrupt_range = |end: i64| {
             [entry.physical_offset, end - 1]
                 .iter()
                 .all(|at| self.damage.state_at(PhysicalOffset(*at)).is_some())
         };
         entry.is_filler()
-            || entry.physical_end().is_some_and(is_in_hole)
+            || entry.physical_end().is_some_and(is_in_corrupt_range)
             || (entry.is_written() && queue.has_expired(offset, entry, self.log.min_offset().get()))
     }
 
-    /// Whether an entry agrees with its record, or with the head of a damaged one.
+    /// Whether an entry agrees with its record. If the record is corrupt, its header must at least state the entry's
+    /// size.
     fn is_entry_valid(
         &self,
         queue: &ConsumeQueue,
@@ -229,7 +234,7 @@ impl Reader {
         entry: &QueueEntry,
     ) -> Result<bool, StoreError> {
         if let Some(record) = self.intact_record_of(entry) {
-            return Ok(self.entry_by_record(queue, offset, entry, &record)? == Some(*entry));
+            return Ok(self.corrected_entry_for(queue, offset, entry, &record)? == Some(*entry));
         }
         let at = entry.physical_offset;
         let head = self.span_at(at, MIN_RECORD_LEN, Blocking::Allowed);
@@ -246,7 +251,7 @@ impl Reader {
     }
 
     /// The correct entry for `record`. `None` if the record does not belong to this queue offset.
-    fn entry_by_record(
+    fn corrected_entry_for(
         &self,
         queue: &ConsumeQueue,
         offset: i64,
@@ -286,7 +291,7 @@ impl Reader {
         // If the entry still leads to its record, correct it from that record, without a scan.
         if let Some(entry) = queue.entry(offset)?
             && let Some(record) = self.intact_record_of(&entry)
-            && let Some(corrected) = self.entry_by_record(queue, offset, &entry, &record)?
+            && let Some(corrected) = self.corrected_entry_for(queue, offset, &entry, &record)?
         {
             self.write_corrections(queue, generation, offset, &[entry], &[corrected])?;
             return Ok(corrected);
@@ -304,21 +309,22 @@ impl Reader {
         let stored = queue.stored_entries(offsets.clone())?;
         let mut corrected = stored.clone();
         let mut result = Ok(QueueEntry::FILLER);
-        for ((number, entry), found) in offsets.clone().zip(&mut corrected).zip(found) {
+        for ((entry_offset, entry), found) in offsets.clone().zip(&mut corrected).zip(found) {
             // A repair may have restored the entry's record since the scan.
-            let is_kept = || {
-                self.is_known_absent(queue, number, entry)
-                    || self.anchor(queue, number, entry).is_some()
+            let is_stored_acceptable = || {
+                self.is_known_absent(queue, entry_offset, entry)
+                    || self.anchor(queue, entry_offset, entry).is_some()
             };
             // Use the entry from the scan, else keep an acceptable stored one, else write filler. But write no filler
             // while a repair is pending: it would hide a record that the repair brings back.
-            let known = found
-                .or_else(|| is_kept().then_some(*entry))
+            let resolved = found
+                .or_else(|| is_stored_acceptable().then_some(*entry))
                 .or(pending_repair.is_none().then_some(QueueEntry::FILLER));
-            *entry = known.unwrap_or(*entry);
-            if number == offset {
-                result = match (known, pending_repair) {
-                    // The requested entry is still unknown. `report` fails if the reader has to wait for the repair.
+            *entry = resolved.unwrap_or(*entry);
+            if entry_offset == offset {
+                result = match (resolved, pending_repair) {
+                    // The requested entry's record may lie in a corrupt range that awaits repair. Report the read
+                    // there, which returns an error if the reader has to wait for the repair.
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };
@@ -344,7 +350,9 @@ impl Reader {
     /// The entry as an anchor, if it leads to its intact record and needs no correction.
     fn anchor(&self, queue: &ConsumeQueue, offset: i64, entry: &QueueEntry) -> Option<Anchor> {
         let (physical, record) = (entry.physical_offset, self.intact_record_of(entry)?);
-        let corrected = self.entry_by_record(queue, offset, entry, &record).ok()??;
+        let corrected = self
+            .corrected_entry_for(queue, offset, entry, &record)
+            .ok()??;
         (corrected == *entry).then_some(Anchor { offset, physical })
     }
 
@@ -413,8 +421,8 @@ impl Reader {
                             .is_deleted(record.topic, record.physical_offset.get() + 1)
                     {
                         last_offset = record.queue_offset.get();
-                        // Discard the earlier finds if the queue restarts at offset 0. That is the only sign that
-                        // RocketMQ has deleted the topic.
+                        // The queue starts again at offset 0, so the records found so far belong to a deleted topic of
+                        // this name. RocketMQ leaves no other trace of a deletion.
                         if last_offset == 0 {
                             found.fill(None);
                         }

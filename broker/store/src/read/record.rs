@@ -1,5 +1,10 @@
 //! Reads a record of the commit log: from the memory mapping if it is recent (*hot*), otherwise from the file. Checks
-//! that a record with the expected offset starts there, because entries of queues and index may be wrong.
+//! that a record with the expected offset starts there, because entries of consume queues and of the key index may be
+//! wrong.
+//!
+//! A `Span` is a range of log bytes with its start offset. A *block* is an aligned range of the log that is cached for
+//! later reads. `Reader::damage` lists the known corrupt ranges, which a replicated store repairs with a copy from
+//! another replica.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -20,9 +25,9 @@ use crate::prefetch::prefetch;
 /// Bytes to read where the length of a record is unknown: few records are longer.
 const TYPICAL_RECORD_LEN: usize = 4096;
 
-/// Records that follow each other for this many bytes are worth a read of their own: one more system call costs as much as
-/// copying them.
-const LONG_RUN: usize = 16 * 1024;
+/// A run of adjacent records of at least this many bytes is read directly, not as part of a cached block. At this size,
+/// an extra system call costs no more than copying the bytes.
+const MIN_DIRECT_READ_LEN: usize = 16 * 1024;
 
 /// The offset of a record in the log, and its length.
 pub(super) type RecordExtent = (i64, usize);
@@ -38,9 +43,10 @@ fn run_len((at, mut run): RecordExtent, following: impl Iterator<Item = RecordEx
     run
 }
 
-/// The length in the head of a record, if `head` starts a record with the offset `at`.
+/// The record length stated in `head`, the first bytes of a record. `None` unless `head` is a valid header that states
+/// the log offset `at`.
 pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
-    let int = |from: usize| {
+    let i32_at = |from: usize| {
         head.get(from..)?
             .first_chunk()
             .map(|b| i32::from_be_bytes(*b))
@@ -49,8 +55,8 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
         .get(PHYSICAL_OFFSET_AT..)?
         .first_chunk()
         .map(|b| i64::from_be_bytes(*b));
-    let len = usize::try_from(int(TOTAL_SIZE_AT)?).ok()?;
-    (matches!(int(MAGIC_AT)?, MAGIC_V1 | MAGIC_V2)
+    let len = usize::try_from(i32_at(TOTAL_SIZE_AT)?).ok()?;
+    (matches!(i32_at(MAGIC_AT)?, MAGIC_V1 | MAGIC_V2)
         && stated_offset == Some(at)
         && len >= MIN_RECORD_LEN)
         .then_some(len)
@@ -112,10 +118,11 @@ impl Reader {
             |(at, len): &RecordExtent| *at >= start && *len as i64 <= start + BLOCK_LEN - at;
         let shares_block = in_block(&(at, len)) && following.peek().is_some_and(in_block);
         let run = run_len((at, len), following);
-        let read = if run >= LONG_RUN || !shares_block {
+        let read = if run >= MIN_DIRECT_READ_LEN || !shares_block {
             self.span_at(at, run, blocking)
         } else {
-            // Short files may begin in the middle of a block.
+            // With a small file size, the record's file may begin in the middle of the block. Do not read before the
+            // file's start.
             let next_file = self.log.next_file_start(PhysicalOffset(at)).get();
             let start = start.max(next_file - self.log.file_size());
             let block = self.span_at(start, BUFFER_LEN, blocking);
@@ -123,7 +130,7 @@ impl Reader {
         };
         match read {
             Ok(_) | Err(ReadError::WouldBlock) => read,
-            // The disk has lost a part of these bytes, but perhaps not this record.
+            // The read error may lie in the read-ahead part, so retry with this record alone.
             Err(_) => match self.span_at(at, len, blocking) {
                 single @ (Ok(_) | Err(ReadError::WouldBlock)) => single,
                 Err(unreadable) => {
@@ -145,10 +152,10 @@ impl Reader {
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
-        let needs_check = match self.damage.state_at(PhysicalOffset(at)) {
-            // Not known to be corrupt. Verify the checksum if the record comes from a file, or if the store is
-            // replicated (its readers wait for repairs). The checksum is cheap compared with a file read or with
-            // replication.
+        let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
+            // Not known to be corrupt. Verify the checksum if the record comes from a file or the store is replicated;
+            // it is cheap compared with a file read or with replication. Only in a replicated store do readers wait for
+            // repairs.
             None => !hot || self.damage.readers_wait_for_repair(),
             // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
             // intact bytes.
@@ -157,8 +164,9 @@ impl Reader {
         };
         if !span.contains(at, len) {
             // The length may come from a damaged entry, so it must be limited before memory is allocated.
-            let room = self.log.next_file_start(PhysicalOffset(at)).get() - at;
-            if at < self.log.min_offset().get() || i64::try_from(len).map_or(true, |len| len > room)
+            let bytes_to_file_end = self.log.next_file_start(PhysicalOffset(at)).get() - at;
+            if at < self.log.min_offset().get()
+                || i64::try_from(len).map_or(true, |len| len > bytes_to_file_end)
             {
                 return Ok(None);
             }
@@ -169,19 +177,21 @@ impl Reader {
         if claimed_len(&bytes, at) != Some(len) {
             return Ok(None);
         }
-        if !needs_check || is_intact(&bytes, at) {
+        if !needs_checksum || is_intact(&bytes, at) {
             return Ok(Some(bytes));
         }
         if !hot {
             return Ok(None);
         }
-        // Read the file too: on some file systems the mapping is a private copy, which does not show a repair.
+        // The mapped bytes are corrupt, but the file may have been repaired: on some file systems the mapping is a
+        // private copy, which does not show the repair.
         let bytes = self.read_file(at, len, blocking)?;
         Ok(corruption_reason(&bytes, at).is_none().then_some(bytes))
     }
 
-    /// Called if [`Reader::record_of_entry`] has found no record. Reports the offset for a check, and fails while
-    /// another broker of the broker set may have a copy. `Ok` means that the record may be skipped.
+    /// Reports `at` as possibly corrupt after [`Reader::record_of_entry`] has found no record there. `Ok` means that
+    /// the caller may skip the record. An error means that it must wait, because another replica may still supply a
+    /// copy.
     pub(super) fn report_missing_record(&self, at: i64) -> Result<(), StoreError> {
         let offset = PhysicalOffset(at);
         let is_in_log = self.log.file_at(at).is_some() && offset < self.log.max_offset();
@@ -224,12 +234,12 @@ impl Reader {
             .span_at(at, MIN_RECORD_LEN, Blocking::Allowed)
             .map_err(ReadError::into_store_error)?;
         let head = span.bytes;
-        let int = |from: usize| {
+        let i32_at = |from: usize| {
             head.get(from..)?
                 .first_chunk()
                 .map(|b| i32::from_be_bytes(*b))
         };
-        let (Some(_), Some(sys_flag)) = (claimed_len(&head, at), int(SYS_FLAG_AT)) else {
+        let (Some(_), Some(sys_flag)) = (claimed_len(&head, at), i32_at(SYS_FLAG_AT)) else {
             return Ok(None);
         };
         let time = head

@@ -1,32 +1,39 @@
 //! Recovery: decides at startup which parts of the commit log are valid, and where the log is truncated (`CommitLog` of
 //! RocketMQ 4.9.8).
 //!
-//! The log is the only source of truth. The checkpoint states an offset up to which log and queues are on disk, and the
-//! scan starts 64 MiB before it. The scan does not start before the last three files, unless that offset lies there.
-//! Without a checkpoint written by mini-MQ, or with known corruption, it reads at least those three files. Recovery
-//! finds:
+//! The log is the only source of truth. The consume queues and the key index are *derived* from it, and are corrected
+//! to match (`Derived`).
 //!
-//! * An intact record at the offset that it states: it is kept.
-//! * A *torn tail*, corruption that the crash explains (see `tail`): the log ends here, and later records are moved to
-//!   `cut/`.
-//! * Other corruption, followed by an intact record: a *hole*. It is never served, and is reported. The scan continues
-//!   at the corrupt record's stated end or, below the *durable offset*, at the next real record that a search finds.
-//! * Other corruption with nothing after it: the log ends here. If it is known to have been longer, it has a *lost
-//!   end*.
+//! # Where the scan starts
 //!
-//! A range in which no record was found is listed in the file `damaged`, and later scans skip it. Even if it has intact
-//! records then, their queue offsets have been given to other messages since.
+//! The checkpoint file states an offset up to which log and queues are on disk. The scan starts 64 MiB before that
+//! offset. It goes back further than the last three log files only if the offset itself is further back. Without a
+//! checkpoint written by mini-MQ, or with known corruption, it reads at least those three files.
 //!
-//! *The durable offset* is the largest of three values:
+//! # The durable offset
+//!
+//! This is how far the log is believed to have reached the disk. It is the largest of:
 //!
 //! * The checkpoint's flushed offset, which is written after the sync.
 //! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. Otherwise the
-//!   value may be too large. That only costs a search, which finds no intact record in the lost range.
+//!   value may be too large, which only costs a futile search for records in the lost range.
 //! * The start of the last file whose first record is intact, because files are filled one after the other.
 //!
-//! Stale records can be left after the end of the log if a RocketMQ broker moved the end back. They also state the
-//! right offset. A record is recognised as stale if it was stored before the preceding record, *and* its queue offset
-//! was used already.
+//! # What the scan finds
+//!
+//! * An intact record whose header states its actual offset: it is kept.
+//! * A *torn tail*, an incomplete write that the crash explains (see `tail`): the log ends here, and later records are
+//!   moved to the folder `cut/`.
+//! * Other corruption, followed by an intact record: a *hole*. It is reported and never served. The scan continues at
+//!   the end that the corrupt record's header states. Below the durable offset, it may also search for the next intact
+//!   record.
+//! * Other corruption with nothing after it: the log ends here. If the log is known to have been longer, it has a *lost
+//!   end*.
+//! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, and is
+//!   recognised by being older than the preceding record *and* having a queue offset that is already used.
+//!
+//! A range in which no record was found is listed in the file `damaged`. Later scans skip it even if it has become
+//! readable, because its records' queue offsets may have been given to other messages since.
 
 pub(crate) mod last_run;
 pub(crate) mod scan;
@@ -99,8 +106,8 @@ pub trait Derived {
     /// Without any queues this is the start of the log.
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset;
 
-    /// Called before records from `from` on are passed to [`Derived::accept`] again, in order. Their present entries do
-    /// not count until then, but [`Derived::record_starts`] still returns them.
+    /// Called before the records from `from` on are replayed through [`Derived::accept`]. Their existing entries are
+    /// treated as absent until they are replayed, except by [`Derived::record_starts`].
     ///
     /// # Errors
     /// When the queues cannot be read.
@@ -113,7 +120,8 @@ pub trait Derived {
     /// When the queues cannot be read.
     fn record_starts(&self, range: Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>;
 
-    /// Called for every intact record in log order, before [`Derived::accept`].
+    /// Lets the implementation observe every intact record, in log order, before any call of [`Derived::accept`] for
+    /// it.
     ///
     /// # Errors
     /// An error ends the scan.
@@ -132,7 +140,7 @@ pub trait Derived {
         false
     }
 
-    /// Adds a record. Called in log order. A record that was added before changes nothing.
+    /// Adds a record to the queues and the index. Called in log order. Adding a record twice has no effect.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -158,6 +166,6 @@ pub trait Derived {
     /// When it cannot be written.
     fn truncate(&mut self, end: PhysicalOffset) -> Result<(), StoreError>;
 
-    /// Calls `visit` with the next offset of each queue. The table of queue offsets starts with these.
+    /// Calls `visit` with the topic, queue id and next offset of each queue. Appends continue from these offsets.
     fn next_offsets(&self, visit: &mut dyn FnMut(&str, i32, QueueOffset));
 }

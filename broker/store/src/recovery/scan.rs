@@ -1,9 +1,10 @@
 //! The recovery scan: reads the commit log at startup, finds its end and its corrupt ranges, and passes the records to
 //! the *derived* data (consume queues and index).
 //!
-//! Corruption is first a *suspect*. If an intact record follows, it is a hole in the log; otherwise the log ends there.
-//! The log also ends at a *torn tail*, which is corruption that the last crash explains. The *durable* offset is how
-//! far the log is known to have been on disk.
+//! A corrupt range is at first only a `Suspect`. If an intact record follows, the range is a *hole* in the log, and is
+//! listed as "damaged"; otherwise the log ends where the range begins. The log also ends at a *torn tail*: corruption
+//! that can be an unfinished write of the last crash. The *durable* offset is how far the log is known to have been on
+//! disk.
 
 mod suspects;
 
@@ -28,12 +29,13 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
-/// This many files at the end of the log are scanned, unless the checkpoint shows that they are on disk.
-const LAST_FILES: usize = 3;
+/// This many files at the end of the log are scanned, unless the checkpoint shows that they were flushed.
+const TAIL_FILES_TO_SCAN: usize = 3;
 /// This many bytes before the checkpointed offset are scanned anyway. Readers and the background scrub check older
 /// data.
 const RECHECKED_BYTES: i64 = 64 << 20;
-/// The queues are searched for the start of a record in this many bytes.
+/// To start in the middle of a file, the scan needs a record boundary. It looks for a consume queue entry that points
+/// into a window of this many bytes.
 const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 /// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
@@ -90,7 +92,7 @@ impl Scan<'_> {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<ScanResult, StoreError> {
         let started = Instant::now();
-        let Some(min) = self.files.first().map(|file| file.base) else {
+        let Some(log_start) = self.files.first().map(|file| file.base) else {
             return Ok(ScanResult {
                 report: RecoveryReport {
                     clean: self.clean,
@@ -102,14 +104,17 @@ impl Scan<'_> {
                 trailing: TrailingData::default(),
             });
         };
-        let needed = derived.needed_from(PhysicalOffset(min)).get().max(min);
+        let needed_from = derived
+            .needed_from(PhysicalOffset(log_start))
+            .get()
+            .max(log_start);
         let durable = self.durable_offset(derived);
-        match self.scan_once(needed, durable, derived, progress, started)? {
+        match self.scan_once(needed_from, durable, derived, progress, started)? {
             Some(scanned) => Ok(scanned),
             // The queues lack older records, for example because the folder of a queue was lost.
             None => {
                 tracing::warn!("consume queues lack records of the log: all of them are rebuilt");
-                self.scan_once(min, durable, derived, progress, started)?
+                self.scan_once(log_start, durable, derived, progress, started)?
                     .map_or_else(|| full_scan_error(self), Ok)
             }
         }
@@ -122,45 +127,50 @@ impl Scan<'_> {
         derived: &mut dyn Derived,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<ScanResult, StoreError> {
-        let min = self.files.first().map_or(0, |file| file.base);
-        self.scan_once(min, durable, derived, progress, Instant::now())?
+        let log_start = self.files.first().map_or(0, |file| file.base);
+        self.scan_once(log_start, durable, derived, progress, Instant::now())?
             .map_or_else(|| full_scan_error(self), Ok)
     }
 
-    /// Whether queues end before the records in `seen`. This happens if an entry was dropped because it pointed beyond
-    /// the log's end, although its record existed.
+    /// Whether any consume queue ends before the offset that the scan has `seen` for it in the log. This happens if an
+    /// entry was dropped because it pointed beyond the log's end, although its record existed.
     pub(crate) fn lacks_records(&self, seen: &QueueOffsets, derived: &dyn Derived) -> bool {
-        let mut known = QueueOffsets::default();
-        derived.next_offsets(&mut |topic, queue_id, next| known.raise(topic, queue_id, next.get()));
-        seen.iter()
-            .any(|(topic, queue_id, next)| next > known.get(topic, queue_id).unwrap_or(0))
+        let mut consume_queue_ends = QueueOffsets::default();
+        derived.next_offsets(&mut |topic, queue_id, next| {
+            consume_queue_ends.raise(topic, queue_id, next.get())
+        });
+        seen.iter().any(|(topic, queue_id, next)| {
+            next > consume_queue_ends.get(topic, queue_id).unwrap_or(0)
+        })
     }
 
-    /// Scans the log once and passes records from `needed` on to `derived`. Returns `None` if `derived` lacks earlier
-    /// records too.
+    /// Scans the log once and passes the records from `needed_from` on to `derived`. Returns `None` if `derived` turns
+    /// out to lack earlier records too.
     fn scan_once(
         &self,
-        needed: i64,
+        needed_from: i64,
         durable: i64,
         derived: &mut dyn Derived,
         progress: &mut dyn FnMut(RecoveryProgress),
         started: Instant,
     ) -> Result<Option<ScanResult>, StoreError> {
-        let first_file = self.first_file(needed);
+        let first_file_start = self.first_file_to_scan(needed_from);
         let start = self
-            .start_near_checkpoint(needed, first_file, derived)
-            .unwrap_or(first_file);
+            .start_near_checkpoint(needed_from, first_file_start, derived)
+            .unwrap_or(first_file_start);
         // After a crash, the entries of all scanned records are written again, because they may not have reached the
         // disk.
         let dispatch_from = if self.clean {
-            needed
+            needed_from
         } else {
-            start.min(needed)
+            start.min(needed_from)
         };
         (self.before_rewind)(dispatch_from)?;
         derived.rewind(PhysicalOffset(dispatch_from))?;
-        let mut known = QueueOffsets::default();
-        derived.next_offsets(&mut |topic, queue_id, next| known.raise(topic, queue_id, next.get()));
+        let mut consume_queue_ends = QueueOffsets::default();
+        derived.next_offsets(&mut |topic, queue_id, next| {
+            consume_queue_ends.raise(topic, queue_id, next.get())
+        });
         let verify = if self.config.check_crc_on_recover {
             VerifyBody::Crc
         } else {
@@ -174,7 +184,7 @@ impl Scan<'_> {
             end_of_files: self.files.last().map_or(0, |file| file.end()),
             dispatch_from,
             durable,
-            known,
+            consume_queue_ends,
             queues: QueueOffsets::default(),
             suspects: Vec::new(),
             damaged: self.gaps_below(start),
@@ -235,21 +245,22 @@ impl Scan<'_> {
         }))
     }
 
-    /// A later starting point than `first_file`: the offset of a record before which log and queues are complete and on
-    /// disk.
+    /// Tries to shorten the scan. Returns the offset of a record after `first_file_start`, before which the checkpoint
+    /// shows log and queues to be complete and on disk.
     fn start_near_checkpoint(
         &self,
-        needed: i64,
-        first_file: i64,
+        needed_from: i64,
+        first_file_start: i64,
         derived: &dyn Derived,
     ) -> Option<i64> {
         let on_disk = self
             .checkpoint
             .flushed_offset?
             .min(self.checkpoint.dispatched_offset?);
-        let from = on_disk.min(needed).min(self.max_end) - RECHECKED_BYTES;
-        // Only a scan can tell whether listed damage is still there.
-        if from <= first_file || !self.known_damage.is_empty() {
+        let from = on_disk.min(needed_from).min(self.max_end) - RECHECKED_BYTES;
+        // Give up if nothing would be saved, or if earlier scans have found corruption: only scanning tells whether it
+        // is still there.
+        if from <= first_file_start || !self.known_damage.is_empty() {
             return None;
         }
         let searched = PhysicalOffset(from)..PhysicalOffset(from + RECORD_SEARCH_BYTES);
@@ -258,18 +269,19 @@ impl Scan<'_> {
         self.store_timestamp_at(at).map(|_| at)
     }
 
-    /// Log offset of the first file that the scan may need. This is the earliest of: the last `LAST_FILES` used files,
-    /// the file with `needed` or with the truncation point, and, after a crash, the file that the checkpoint points to.
-    fn first_file(&self, needed: i64) -> i64 {
+    /// Log offset of the first file that the scan may need. This is the earliest of: the last `TAIL_FILES_TO_SCAN` used
+    /// files, the file with `needed_from` or with `max_end`, and, after a crash, the file that the checkpoint points
+    /// to.
+    fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
         let last = self.files.iter().rposition(used).unwrap_or(0);
-        let first = (last + 1).saturating_sub(LAST_FILES);
+        let first = (last + 1).saturating_sub(TAIL_FILES_TO_SCAN);
         let mut start = self
             .files
             .get(first)
             .map_or(0, |file| file.base)
-            .min(self.file_start(needed.min(self.max_end - 1)));
+            .min(self.file_start(needed_from.min(self.max_end - 1)));
         if !self.clean {
             start = start.min(
                 match (
@@ -284,9 +296,10 @@ impl Scan<'_> {
         start
     }
 
-    /// The range without records around `at` that an earlier scan found. Intact records in it are ignored, because
-    /// their queue offsets have been given to other messages since.
-    fn range_without_records(&self, at: i64, end_of_files: i64) -> Option<&DamagedRange> {
+    /// The hole that contains `at`, if an earlier scan found it and could identify no record in it. The scan skips such
+    /// a hole even if it is readable now, because the queue offsets of its records have since been given to other
+    /// messages.
+    fn known_hole_at(&self, at: i64, end_of_files: i64) -> Option<&DamagedRange> {
         let holes = self
             .known_damage
             .iter()
@@ -299,8 +312,9 @@ impl Scan<'_> {
         })
     }
 
-    /// Detects a torn record that has no properties, not even a checksum. It looks intact if a power cut has zeroed
-    /// only the end of its topic.
+    /// Detects a torn record that passes validation. A record ends with its topic and then its properties, which hold
+    /// its checksum. If a power cut zeroes the record from the middle of the topic on, it looks like a valid record
+    /// without properties, whose topic ends in NUL.
     fn has_torn_topic(&self, record: &RecordRef<'_>) -> bool {
         let is_unflushed = |flushed| record.physical_offset() + record.size() as i64 > flushed;
         !self.clean
@@ -331,13 +345,13 @@ impl Scan<'_> {
             .checkpoint
             .physic_timestamp
             .min(self.checkpoint.logics_timestamp);
-        let mut safe = (times - CHECKPOINT_MARGIN_MS).max(0);
+        let mut flushed_until_ms = (times - CHECKPOINT_MARGIN_MS).max(0);
         if self.config.message_index_enable && self.config.message_index_safe {
-            safe = safe.min(self.checkpoint.index_timestamp);
+            flushed_until_ms = flushed_until_ms.min(self.checkpoint.index_timestamp);
         }
         let begins_before = |file: &&Arc<LogFile>| {
             self.store_timestamp_at(file.base)
-                .is_some_and(|stored| stored != 0 && stored <= safe)
+                .is_some_and(|stored| stored != 0 && stored <= flushed_until_ms)
         };
         self.files
             .iter()
@@ -403,14 +417,14 @@ struct Pass<'a, 'd> {
     dispatch_from: i64,
     durable: i64,
     /// Next offsets according to the queues, before this pass.
-    known: QueueOffsets,
+    consume_queue_ends: QueueOffsets,
     /// Next offsets according to the records read.
     queues: QueueOffsets,
     suspects: Vec<Suspect>,
     damaged: Vec<DamagedRange>,
     records: u64,
     last_store_timestamp: i64,
-    /// End of the last whole record, or of its file if an end mark follows.
+    /// End of the last intact record, or of its file if the end-of-file marker follows it.
     end: i64,
     progress_reported_at: i64,
     found_torn_tail: bool,
@@ -423,7 +437,7 @@ enum ReadOutcome {
     MissingInQueues,
     /// There is no record here. Contains the reason.
     NoRecord(String),
-    /// A damaged record with a valid head.
+    /// A corrupt record whose length is known.
     Suspect(Suspect),
 }
 
@@ -440,8 +454,8 @@ impl Pass<'_, '_> {
             if at >= self.scan.max_end {
                 return Ok(Some(DIVERGED_REASON.into()));
             }
-            if let Some(range) = self.scan.range_without_records(at, self.end_of_files) {
-                // A range that starts before the scan is already in the list.
+            if let Some(range) = self.scan.known_hole_at(at, self.end_of_files) {
+                // A range that starts before the scan's start is already listed as damaged.
                 if range.from.get() >= start {
                     let (to, reason) = (range.to.get(), range.reason.clone());
                     self.suspects.push(Suspect::without_record(at, to, reason));
@@ -496,8 +510,8 @@ impl Pass<'_, '_> {
         match self.scanner.step(self.end_of_files)? {
             Step::CaughtUp => Ok(ReadOutcome::Continue),
             Step::EndOfFile => {
-                // Keep the end mark, which slaves have copied. Without it this log would be shorter than theirs, and
-                // could diverge.
+                // Count the end-of-file marker as part of the log, because slaves have copied it. Without it this log
+                // would be shorter than theirs, and could diverge.
                 if self.scanner.position() <= self.scan.max_end {
                     self.end = self.scanner.position();
                 }
@@ -523,9 +537,12 @@ impl Pass<'_, '_> {
                 }
                 // The record is intact. Before `dispatch_from`, it must already have its queue entry.
                 self.derived.see(&record)?;
-                let deleted = self.derived.is_deleted(&record);
-                let dispatch = at >= self.dispatch_from;
-                if !dispatch && !deleted && is_missing_in_queues(&self.known, &record) {
+                let is_topic_deleted = self.derived.is_deleted(&record);
+                let should_dispatch = at >= self.dispatch_from;
+                if !should_dispatch
+                    && !is_topic_deleted
+                    && is_missing_in_queues(&self.consume_queue_ends, &record)
+                {
                     return Ok(ReadOutcome::MissingInQueues);
                 }
                 // An intact record follows the suspects, so they are holes and not the end of the log.
@@ -533,14 +550,14 @@ impl Pass<'_, '_> {
                     &mut self.suspects,
                     &mut self.damaged,
                     &mut self.queues,
-                    dispatch,
+                    should_dispatch,
                     &mut *self.derived,
                 )?;
-                if dispatch && !deleted {
+                if should_dispatch && !is_topic_deleted {
                     self.derived
                         .accept(&DispatchRecord::of(&record, self.scan.delay_levels))?;
                 }
-                if !deleted {
+                if !is_topic_deleted {
                     self.queues.advance_past(&record);
                 }
                 self.last_store_timestamp = record.store_timestamp();
@@ -580,7 +597,10 @@ fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp:
 }
 
 /// Whether the queues lack a record that they should have had before this start.
-fn is_missing_in_queues(known: &QueueOffsets, record: &RecordRef<'_>) -> bool {
+fn is_missing_in_queues(consume_queue_ends: &QueueOffsets, record: &RecordRef<'_>) -> bool {
     has_queue_offset(record.sys_flag())
-        && known.get(record.topic(), record.queue_id()).unwrap_or(0) <= record.queue_offset()
+        && consume_queue_ends
+            .get(record.topic(), record.queue_id())
+            .unwrap_or(0)
+            <= record.queue_offset()
 }

@@ -19,7 +19,8 @@ use crate::log_check::{check_records, for_reading};
 use crate::patch::Patch;
 use crate::store::Store;
 
-/// Runs [`check_records`] on the log of `store`.
+/// Scans a range of the store's log, passes each intact record to `visit`, and adds corrupt parts to the `DamageList`.
+/// Returns the offset at which the scan ended.
 pub(crate) fn check_log(
     store: &Store,
     range: Range<i64>,
@@ -36,7 +37,7 @@ pub(crate) fn check_log(
     )
 }
 
-/// Lists the corrupt parts in a range that need not start at a record boundary.
+/// Adds the corrupt parts in `range` to the `DamageList`. The range need not start at a record boundary.
 ///
 /// # Errors
 /// When a queue cannot be read.
@@ -46,11 +47,11 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
     // Only a scan from the start of the file is certain to find the real record boundaries. That may take long, so skip
     // it if a quick check near the range finds only intact records.
     let file_start = range.start - range.start % log.file_size();
-    let near = range.start - LONGEST_RECORD as i64;
-    if near > file_start {
-        let mut search = RecordSearch::new(&Arc::new(log.files_in(near, range.end)));
+    let search_from = range.start - LONGEST_RECORD as i64;
+    if search_from > file_start {
+        let mut search = RecordSearch::new(&Arc::new(log.files_in(search_from, range.end)));
         // Quick check: an unbroken run of records leads from before the range to its end, within one file.
-        if let Some(first) = search.next_record(near..range.start + 1, |_| true)?
+        if let Some(first) = search.next_record(search_from..range.start + 1, |_| true)?
             && range.end <= file_start + log.file_size()
             && search.find_chain_break(first.start..range.end)?.is_none()
         {
@@ -70,10 +71,10 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
 pub fn check_reports(store: &Store) -> Result<(), StoreError> {
     // The offsets ascend. Scan up to each from a known record boundary: the start of its file, or the end of the
     // previous scan.
-    let mut checked = 0;
+    let mut checked_to = 0;
     for at in store.log_store().damage().take_reports() {
-        let from = checked.max(at - at % store.log().file_size());
-        checked = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
+        let from = checked_to.max(at - at % store.log().file_size());
+        checked_to = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
     }
     // A reader may have cached a block that it read just before a repair.
     store.reader().invalidate_block_cache();
@@ -133,8 +134,9 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
         log_range.start,
         log_range.end
     );
-    // A `Skipped` part is tried again after a restart, whereas `GivenUp` is final. For a lost end of the log, only an
-    // alarm file remains.
+    // A part found while the store was open becomes `Skipped`, and is tried again after a restart. A part found by
+    // recovery becomes `GivenUp`, which is final. A lost end of the log leaves only a file that the health check
+    // reports.
     match part.state {
         DamageState::Waiting | DamageState::Skipped => damage.set_state(part, DamageState::Skipped),
         DamageState::Unrepaired | DamageState::GivenUp => {

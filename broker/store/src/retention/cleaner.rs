@@ -1,8 +1,8 @@
 //! The retention thread, which deletes old files in periodic rounds (`DefaultMessageStore` of RocketMQ 4.9.8). It also
 //! makes the store's admission gate refuse messages while a disk is too full.
 //!
-//! A log file is deleted even while it is read; readers keep its bytes available. Then the queue and index files are
-//! deleted that only refer to deleted log files.
+//! A commit log file may be deleted while it is being read; its bytes stay available until the readers finish.
+//! Afterwards, the consume queue and index files that refer only to deleted log files are deleted too.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ pub struct Cleaner {
     root: PathBuf,
     settings: RwLock<Settings>,
     /// Whether the settings were changed since the thread last read them.
-    changed: AtomicBool,
+    settings_changed: AtomicBool,
     manual_rounds_left: AtomicU32,
     /// The log from this offset on is not deleted.
     kept_from: AtomicI64,
@@ -91,13 +91,15 @@ pub struct Cleaner {
 /// Settings that can change at run time.
 #[derive(Clone, Debug)]
 struct Settings {
+    /// The disk usage percentages at which files are deleted and messages are refused.
     watermarks: Watermarks,
-    delete_when: Vec<u8>,
+    deletion_hours: Vec<u8>,
     retention_ms: i64,
+    /// Whether unexpired files may be deleted when a disk is too full.
     may_delete_early: bool,
     interval: Duration,
-    file_pause: Duration,
-    queue_pause: Duration,
+    pause_after_log_file: Duration,
+    pause_after_queue: Duration,
 }
 
 impl Settings {
@@ -105,12 +107,12 @@ impl Settings {
         let hours = i64::try_from(config.file_reserved_time_hours).unwrap_or(i64::MAX);
         Self {
             watermarks: Watermarks::of(config),
-            delete_when: config.delete_when.clone(),
+            deletion_hours: config.delete_when.clone(),
             retention_ms: hours.saturating_mul(3_600_000),
             may_delete_early: config.clean_file_forcibly_enable,
             interval: Duration::from_millis(config.clean_resource_interval_ms.max(1)),
-            file_pause: Duration::from_millis(config.delete_commit_log_files_interval_ms),
-            queue_pause: Duration::from_millis(config.delete_consume_queue_files_interval_ms),
+            pause_after_log_file: Duration::from_millis(config.delete_commit_log_files_interval_ms),
+            pause_after_queue: Duration::from_millis(config.delete_consume_queue_files_interval_ms),
         }
     }
 }
@@ -136,7 +138,7 @@ impl Cleaner {
             log_folders: config.commit_log_paths(),
             root: config.store_path_root_dir.clone(),
             settings: RwLock::new(Settings::of(config)),
-            changed: AtomicBool::new(false),
+            settings_changed: AtomicBool::new(false),
             manual_rounds_left: AtomicU32::new(0),
             kept_from: AtomicI64::new(i64::MAX),
             is_held_back: AtomicBool::new(false),
@@ -151,7 +153,7 @@ impl Cleaner {
     /// new interval at the latest.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
-        self.changed.store(true, Ordering::Release);
+        self.settings_changed.store(true, Ordering::Release);
         self.wakeup.notify();
     }
 
@@ -196,8 +198,8 @@ impl Cleaner {
         self.wakeup.notify();
     }
 
-    /// Waits. Returns whether the thread must end.
-    fn pause(&self, time: Duration) -> bool {
+    /// Sleeps for `time`. Returns true, possibly earlier, if the thread has been asked to stop.
+    fn wait_for_stop(&self, time: Duration) -> bool {
         self.wakeup.wait(time, || self.stop.load(Ordering::Acquire))
     }
 
@@ -208,12 +210,12 @@ impl Cleaner {
         loop {
             let wait_time = until_round.min(until_check);
             self.wakeup.wait(wait_time, || {
-                self.stop.load(Ordering::Acquire) || self.changed.load(Ordering::Acquire)
+                self.stop.load(Ordering::Acquire) || self.settings_changed.load(Ordering::Acquire)
             });
             if self.stop.load(Ordering::Acquire) {
                 return;
             }
-            if self.changed.swap(false, Ordering::AcqRel) {
+            if self.settings_changed.swap(false, Ordering::AcqRel) {
                 until_round = until_round.min(self.settings().interval);
                 until_check = Duration::ZERO;
             } else {
@@ -307,7 +309,7 @@ impl Cleaner {
         Some(bytes_below(self.log_space()?, limit))
     }
 
-    /// Of several disks, the emptiest counts.
+    /// The space on the commit log's disk. If the log spans several disks, returns the emptiest.
     fn log_space(&self) -> Option<Space> {
         self.log_folders
             .iter()
@@ -315,7 +317,7 @@ impl Cleaner {
             .min_by_key(|space| used_percent(*space))
     }
 
-    /// The folder of the queues is created with the first queue. Until then the root's disk counts.
+    /// The space on the consume queues' disk. Until their folder exists, returns that of the store's root.
     fn queue_space(&self) -> Option<Space> {
         let disk = &self.log.disk;
         disk.space(self.queues.folder())
@@ -340,7 +342,7 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
-        // `verdict.space`: a disk is full enough that expired files are deleted at any hour.
+        // Delete log files if a disk is short of space (`verdict.space`), at the configured hours, or on request.
         if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.files_above_limit());
         }
@@ -355,7 +357,7 @@ impl Cleaner {
         let now = Timestamp::from_millisecond(self.clock.now_ms()).unwrap_or_default();
         let hour = now.to_zoned(self.zone.clone()).hour();
         self.settings()
-            .delete_when
+            .deletion_hours
             .iter()
             .any(|h| i8::try_from(*h) == Ok(hour))
     }
@@ -366,13 +368,13 @@ impl Cleaner {
             .is_ok()
     }
 
-    /// Deletes the oldest log files that are expired, and the first `forced` files at any age. Returns how many were
+    /// Deletes the oldest log files that are expired, and the first `forced_count` files at any age. Returns how many were
     /// deleted.
-    fn delete_log_files(&self, forced: usize) -> usize {
+    fn delete_log_files(&self, forced_count: usize) -> usize {
         let mut deleted = 0;
         while deleted < MAX_FILES_PER_ROUND {
             let is_expired = self.is_expired(self.log.min_offset());
-            if deleted >= forced && !is_expired {
+            if deleted >= forced_count && !is_expired {
                 break;
             }
             let second_file_start = self.log.next_file_start(self.log.min_offset());
@@ -385,7 +387,7 @@ impl Cleaner {
                 for file in deleted..MAX_FILES_PER_ROUND {
                     let next = self.log.next_file_start(deletable_below);
                     if next <= self.log.max_offset()
-                        && (file < forced || self.is_expired(deletable_below))
+                        && (file < forced_count || self.is_expired(deletable_below))
                     {
                         deletable_below = next;
                     }
@@ -410,7 +412,9 @@ impl Cleaner {
                     break;
                 }
             }
-            if deleted < MAX_FILES_PER_ROUND && self.pause(self.settings().file_pause) {
+            if deleted < MAX_FILES_PER_ROUND
+                && self.wait_for_stop(self.settings().pause_after_log_file)
+            {
                 break;
             }
         }
@@ -419,8 +423,8 @@ impl Cleaner {
 
     /// Whether the file that starts at this log offset is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
-        // A file with a negative age was written under a wrong clock. It is at least as old as the next file, so use
-        // that age.
+        // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
+        // after it, so use the first age from here on that is not negative.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))
@@ -446,12 +450,13 @@ impl Cleaner {
         if log_min <= *cleaned_to {
             return Ok(());
         }
+        // Drop the deletion records that no longer concern any message in the log.
         self.queues.prune_deletions(log_min);
         let mut last_disk_check = Instant::now();
         for queue in self.queues.all() {
             let deleted = queue.clean(log_min)?;
             report.queue_files += deleted;
-            if deleted > 0 && self.pause(self.settings().queue_pause) {
+            if deleted > 0 && self.wait_for_stop(self.settings().pause_after_queue) {
                 return Ok(());
             }
             if last_disk_check.elapsed() >= DISK_CHECK_INTERVAL {

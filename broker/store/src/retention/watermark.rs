@@ -11,7 +11,7 @@ const NO_LIMIT: u64 = 100;
 /// Used part of the disks in percent; `None` if a folder does not exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// The log's disk. With several, the one with the most free space.
+    /// The commit log's disk. If the log spans several disks, the one with the most free space.
     pub log: Option<u64>,
     /// The disk of the consume queues.
     pub queues: Option<u64>,
@@ -27,20 +27,20 @@ impl DiskUse {
 /// Thresholds in percent. An action starts when the usage is *above* its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
-    /// Expired files are deleted at any hour.
+    /// Above this, expired files are deleted at once, instead of only at the hours of `deleteWhen`.
     pub reclaim: u64,
-    /// Files of any age are deleted.
+    /// Above this, even unexpired files are deleted, if `cleanFileForciblyEnable` allows that.
     pub force: u64,
-    /// Messages are refused.
+    /// Above this, new messages are refused.
     pub refuse: u64,
 }
 
-/// What must be done.
+/// The actions that the current disk usage calls for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Delete expired files now.
+    /// Whether space is short, so that expired files must be deleted now.
     pub space: bool,
-    /// Delete files of any age.
+    /// Whether even unexpired files must be deleted.
     pub immediately: bool,
     /// The disk that is too full to accept messages.
     pub refuse: Option<Full>,
@@ -56,7 +56,7 @@ pub enum Full {
 }
 
 impl Watermarks {
-    /// The thresholds of the settings, within RocketMQ's limits.
+    /// Reads the thresholds from the configuration. As in RocketMQ, `reclaim` is clamped to 10 to 95 percent.
     #[must_use]
     pub fn of(config: &StoreConfig) -> Self {
         Self {
@@ -92,13 +92,13 @@ impl Watermarks {
         })
     }
 
-    /// Decides what must be done.
+    /// Compares the disk usage with the thresholds.
     #[must_use]
     pub fn judge(&self, disks: DiskUse) -> Verdict {
         let above = |percent: Option<u64>, threshold: u64| percent.is_some_and(|p| p > threshold);
         let any_above =
             |threshold: u64| above(disks.log, threshold) || above(disks.queues, threshold);
-        // If a folder is missing, its usage is unknown. 4.9.8 deletes expired files then.
+        // If a folder is missing, its usage is unknown. Like RocketMQ 4.9.8, delete expired files in that case.
         let missing = disks.log.is_none() || disks.queues.is_none();
         let refuse = match disks {
             DiskUse {

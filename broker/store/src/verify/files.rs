@@ -1,5 +1,6 @@
-//! Lists the files of a store (commit log, consume queues, their extensions, key index) for read-only verification, and
-//! infers the size settings from the files, so that no configuration is needed.
+//! Lists the files of a store for read-only verification: the commit log, the consume queues, their extension files
+//! (`ext`, with extra filter data for each entry), and the key index. Infers the size settings from the files, so that
+//! no configuration is needed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +29,7 @@ pub struct StoreSizes {
     pub index: Option<(u32, u32)>,
 }
 
-/// Start, length and path of each file of the log, of a queue or of its extensions, sorted.
+/// The `(start offset, length, path)` of each file of the log, of one queue or of its extension, sorted by offset.
 pub(super) type Files = Vec<(i64, u64, PathBuf)>;
 
 /// All files of a store.
@@ -37,7 +38,8 @@ pub(super) struct Layout {
     pub(super) sizes: StoreSizes,
     pub(super) log: Arc<Vec<Arc<LogFile>>>,
     /// Files that are too short: path, length, expected length.
-    pub(super) short: Vec<(PathBuf, u64, u64)>,
+    pub(super) short_files: Vec<(PathBuf, u64, u64)>,
+    /// By topic and queue id, as is `ext`.
     pub(super) queues: BTreeMap<(String, i32), Files>,
     pub(super) ext: BTreeMap<(String, i32), Files>,
     pub(super) index: Vec<PathBuf>,
@@ -54,6 +56,7 @@ impl Layout {
             .collect()
     }
 
+    /// Scans the store at `root`. A file size that `options` does not give is inferred from the existing files.
     pub(super) fn of(root: &Path, options: &ReaderOptions) -> Result<Self, StoreError> {
         let folders = match options.commit_log_folders.as_slice() {
             [] => vec![root.join("commitlog")],
@@ -86,7 +89,7 @@ impl Layout {
         if sizes.index.is_none() {
             sizes.index = index.iter().find_map(|path| index_sizes(path));
         }
-        let mut short = Vec::new();
+        let mut short_files = Vec::new();
         for (files, size, key) in [
             (&log_files, sizes.commit_log_file, "mappedFileSizeCommitLog"),
             (
@@ -100,7 +103,7 @@ impl Layout {
                 "mappedFileSizeConsumeQueueExt",
             ),
         ] {
-            check_sizes(files, size, key, &mut short)?;
+            check_sizes(files, size, key, &mut short_files)?;
         }
         let size = sizes.commit_log_file.unwrap_or(0);
         let log = log_files
@@ -121,7 +124,7 @@ impl Layout {
         Ok(Self {
             sizes,
             log: Arc::new(log),
-            short,
+            short_files,
             queues,
             ext,
             index,
@@ -133,8 +136,8 @@ impl Layout {
 fn check_sizes(
     files: &Files,
     size: Option<u64>,
-    key: &'static str,
-    short: &mut Vec<(PathBuf, u64, u64)>,
+    config_key: &'static str,
+    short_files: &mut Vec<(PathBuf, u64, u64)>,
 ) -> Result<(), StoreError> {
     let Some(size) = size else {
         return Ok(());
@@ -145,11 +148,11 @@ fn check_sizes(
                 path: path.clone(),
                 len: *len,
                 expected: size,
-                key,
+                key: config_key,
             });
         }
         if *len < size {
-            short.push((path.clone(), *len, size));
+            short_files.push((path.clone(), *len, size));
         }
     }
     Ok(())
@@ -181,9 +184,12 @@ fn queue_files(folder: &Path) -> Result<BTreeMap<(String, i32), Files>, StoreErr
 }
 
 fn index_files(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
+    let is_index_file_name =
+        |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
     let files = list(&RealDisk, folder)?.into_iter();
-    let names = files.map(|file| file.name).filter(|name| is_name(name));
+    let names = files
+        .map(|file| file.name)
+        .filter(|name| is_index_file_name(name));
     Ok(names.map(|name| folder.join(name)).collect())
 }
 

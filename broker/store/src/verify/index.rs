@@ -1,5 +1,7 @@
-//! Compares the key index with the records of the commit log, for the read-only verification of a store. Index entries
-//! are in log order, so one merging pass finds missing keys and dangling entries.
+//! Compares the key index with the records of the commit log, for the read-only verification of a store. An index file
+//! is a hash table: *slots* point to *entries*, each with the hash of a message key and the record's log offset
+//! (`physical`). Entries are in log order, so one merging pass finds keys without an entry, and *dangling* entries
+//! without a record.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -19,13 +21,13 @@ const MAX_READ_BYTES: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct IndexCheck {
     files: VecDeque<PathBuf>,
-    /// The numbers of slots and entries in a file. If they are unknown, the index is not checked.
+    /// The (slot count, entry count) of an index file. If they are unknown, the index is not checked.
     sizes: Option<(u32, u32)>,
-    /// Slots are only up to date after a clean stop.
+    /// Whether to verify the slots too. They are up to date only after a clean shutdown.
     check_slots: bool,
     log_min: i64,
     current: Option<IndexEntries>,
-    /// The first entry that was not assigned to a record yet.
+    /// The first entry that is not matched with a record yet.
     next: Option<NumberedEntry>,
     /// Whether the log has reached the first indexed record. Earlier records are not expected in the index.
     has_started: bool,
@@ -101,6 +103,7 @@ impl IndexCheck {
         self.advance(findings)
     }
 
+    /// Matches a record's keys with the entries for its log offset. Must be called in log order.
     pub(super) fn check_record(
         &mut self,
         record: &DispatchRecord<'_>,

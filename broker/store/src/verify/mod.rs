@@ -1,4 +1,5 @@
-//! Reads a store without changing it, for tools. A broker must not have it open, unless the caller allows it.
+//! Read-only access to a broker's store (commit log, consume queues and key index), for offline tools. A broker must
+//! not have the store open, unless the caller allows it. A *finding* is one problem that verification reports.
 //!
 //! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
 //! [`StoreReader::for_each_record`] returns every intact record. [`StoreReader::verify`] checks every record of the
@@ -33,7 +34,7 @@ pub use self::report::{Finding, Findings, VerifyReport};
 use crate::checkpoint::{CheckpointContent, CheckpointFile};
 use crate::commit_log::file::LogFile;
 use crate::config::StoreConfig;
-use crate::consume_queue::{Deletions, QueueNames};
+use crate::consume_queue::{Deletions, QueueIdsByTopic};
 use crate::damage::DamagedRange;
 use crate::damage::files::{DAMAGED, parse_damaged};
 use crate::damage::list::{DamageState, DamagedPart};
@@ -54,14 +55,15 @@ type RecordObserver<'a> = dyn FnMut(&RecordRef<'_>) + 'a;
 /// Options for reading a store, including settings that cannot be inferred from its files.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
-    /// Read the store although a broker has it open. Its end changes meanwhile and seems to be damaged.
+    /// Read the store even if a broker has it open. The end of the log then changes during the read, and may be
+    /// reported as corrupt.
     pub while_running: bool,
     /// Folders of the commit log (`storePathCommitLog` and read-only ones); `commitlog` under the root if empty.
     pub commit_log_folders: Vec<PathBuf>,
     /// Known sizes. Those that are `None` are determined from the files.
     pub sizes: StoreSizes,
-    /// `messageDelayLevel`, for the delivery time that a finding names as expected. Entries that were written with other
-    /// levels are no findings.
+    /// The broker's `messageDelayLevel`. Used only to show a delayed message's expected delivery time in a finding. An
+    /// entry that was written with other delay levels is not reported.
     pub message_delay_level: String,
     /// Maximum number of findings that are kept. All are counted.
     pub most_findings: usize,
@@ -86,7 +88,7 @@ pub struct StoreReader {
     layout: Layout,
     delay_levels: DelayLevels,
     checkpoint: CheckpointContent,
-    /// The oldest files of the log, if they are gone although retention has not deleted them.
+    /// The offset range of the oldest log files, if they are missing although retention has not deleted them.
     lost_start: Option<Range<i64>>,
     clean: bool,
     max_findings: usize,
@@ -109,8 +111,8 @@ impl StoreReader {
             return Err(StoreError::Locked { path: lock });
         }
         let layout = Layout::of(root, options)?;
-        // Read the checkpoint after listing the files, because a running broker writes the checkpoint before it deletes
-        // a file.
+        // A running broker updates the checkpoint before it deletes a file. Read the checkpoint after listing the
+        // files, so that a file just deleted by retention does not look lost.
         let checkpoint =
             CheckpointFile::parse(&std::fs::read(root.join("checkpoint")).unwrap_or_default());
         Ok(Self {
@@ -121,7 +123,7 @@ impl StoreReader {
             layout,
             delay_levels: DelayLevels::of_setting(&options.message_delay_level)?,
             checkpoint: checkpoint.content,
-            // `abort` marks a crash, except while a broker is running.
+            // The `abort` file exists while a broker runs, so it indicates a crash only if the store is not in use.
             clean: in_use || !root.join("abort").exists(),
             root: root.to_owned(),
             max_findings: options.most_findings,
@@ -159,8 +161,8 @@ impl StoreReader {
         self.layout.log.iter().map(describe).collect()
     }
 
-    /// Calls `visit` for every whole record of the log in order, until it breaks. The report contains what is damaged
-    /// or would be cut; `None` after a break.
+    /// Calls `visit` for every intact record of the log in order. Returns a report of what is corrupt or would be
+    /// truncated, or `None` if `visit` stopped the scan.
     ///
     /// # Errors
     /// When files cannot be read.
@@ -226,7 +228,7 @@ impl StoreReader {
             .is_none_or(|flushed| flushed <= files_end);
         verifier.findings.rebuilt_from = (!self.clean && has_all_files)
             .then(|| self.checkpoint.dispatched_offset.unwrap_or(log_min));
-        for (path, len, expected) in &self.layout.short {
+        for (path, len, expected) in &self.layout.short_files {
             verifier.findings.add(Finding::ShortFile {
                 path: path.clone(),
                 len: *len,
@@ -260,18 +262,18 @@ impl StoreReader {
         })
     }
 
-    /// The deletions of topics that the next start would find.
+    /// Finds the deleted topics, as the broker's next start would. Their records are expected to have no queue entries.
     fn deletions(&self, queues: &QueueCheck) -> Deletions {
         let (flushed, dispatched) = (
             self.checkpoint.flushed_offset,
             self.checkpoint.dispatched_offset,
         );
         let list = std::fs::read(self.root.join("queues"));
-        // mini-MQ writes both offsets, and lists its deletions in the file `queues`. RocketMQ does neither, but leaves
-        // an empty folder for a deleted topic.
+        // If the checkpoint has both offsets, mini-MQ ran last, and has listed its deletions in the file `queues`.
+        // Otherwise RocketMQ did, which leaves an empty consume queue folder for a deleted topic.
         match (flushed.and(dispatched), list) {
             (Some(_), Ok(list)) => {
-                let mut on_disk = QueueNames::new();
+                let mut on_disk = QueueIdsByTopic::new();
                 for (topic, queue_id) in self.layout.queues.keys() {
                     let ids = on_disk.entry(topic.as_str().into()).or_default();
                     ids.insert(*queue_id);
@@ -338,8 +340,9 @@ pub fn verify_with_observer(
     reader.check(progress, observe)
 }
 
-/// Stands in for queues and index in the recovery scan. Instead of writing entries, it compares them with each record,
-/// or only passes the records to `visit`.
+/// The recovery scan passes each record to a `Derived`, which normally writes the consume queues and the index. This
+/// implementation writes nothing. With `visit` set, it only passes the records on; otherwise it compares queues and
+/// index with each record.
 struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
     observe: Option<&'a mut RecordObserver<'a>>,

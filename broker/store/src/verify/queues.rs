@@ -1,6 +1,8 @@
 //! Compares consume queues with the records of the commit log, for the read-only verification of a store. Both are read
-//! in the order of the log, so only a position in each queue and a block of its entries are kept in memory. An entry's
-//! `number` is its queue offset; a *filler* is an entry without a message.
+//! in the order of the log, so only a position in each queue and a block of its entries are kept in memory.
+//!
+//! A *filler* is an entry without a message. A record is *superseded* if it rightly has no entry, mostly because its
+//! topic was deleted. If the topic was then recreated, its queue offsets restart at 0 and belong to newer records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -20,7 +22,7 @@ use crate::recovery::RecordPlace;
 const ENTRIES_PER_READ: i64 = 256;
 /// Length of an extension unit (an entry's optional filter data) up to its bit map: length (2 bytes), tags code (8),
 /// store time (8).
-const UNIT_HEAD: usize = 18;
+const EXT_UNIT_HEADER_LEN: usize = 18;
 
 #[derive(Debug)]
 pub(super) struct QueueCheck {
@@ -35,25 +37,27 @@ pub(super) struct QueueCheck {
 
 #[derive(Debug)]
 struct Queue {
+    /// The start byte, length and path of each file, sorted.
     files: Files,
-    ext: Files,
+    ext_files: Files,
     file_len: i64,
-    ext_len: u64,
-    /// Number of the first entry that has a file, and the number after the last written entry.
+    ext_file_len: u64,
+    /// Queue offset of the first entry that has a file, and the offset after the last written entry.
     first: i64,
     end: i64,
-    /// Number of the next entry to compare.
+    /// Queue offset of the next entry to compare.
     next: i64,
-    /// The entries that were read last, with the number of the first one.
-    block: (i64, Vec<QueueEntry>),
-    /// Entries that refer to a later record than the one that was read: number, actual entry, expected entry. They are
-    /// correct if the queue's offsets restarted later. Only the first ones are kept, but all are counted.
-    newer: Vec<(i64, QueueEntry, QueueEntry)>,
-    newer_total: u64,
+    /// The entries that were read last, with the queue offset of the first.
+    cached_block: (i64, Vec<QueueEntry>),
+    /// Entries that point to a later record than the one with their queue offset: (queue offset, actual entry, expected
+    /// entry). They are correct if the log later shows that the topic was recreated, and wrong otherwise. Only the
+    /// first ones are kept, but all are counted.
+    suspect_entries: Vec<(i64, QueueEntry, QueueEntry)>,
+    suspect_count: u64,
 }
 
-/// Maximum length of `newer`.
-const MAX_NEWER: usize = 1_000;
+/// Maximum length of `suspect_entries`.
+const MAX_SUSPECT_ENTRIES: usize = 1_000;
 
 impl QueueCheck {
     pub(super) fn new(layout: &Layout, log_min: i64) -> Result<Self, StoreError> {
@@ -65,19 +69,19 @@ impl QueueCheck {
                 continue;
             };
             let mut queue = Queue {
-                ext: layout
+                ext_files: layout
                     .ext
                     .get(&(topic.clone(), *queue_id))
                     .cloned()
                     .unwrap_or_default(),
                 file_len: file_len as i64,
-                ext_len: layout.sizes.ext_file.unwrap_or(0),
+                ext_file_len: layout.sizes.ext_file.unwrap_or(0),
                 first: first / ENTRY_LEN as i64,
                 end: 0,
                 next: first / ENTRY_LEN as i64,
-                block: (0, Vec::new()),
-                newer: Vec::new(),
-                newer_total: 0,
+                cached_block: (0, Vec::new()),
+                suspect_entries: Vec::new(),
+                suspect_count: 0,
                 files: files.clone(),
             };
             queue.end = queue.find_end()?;
@@ -104,7 +108,7 @@ impl QueueCheck {
         self.queues.values().flat_map(BTreeMap::values)
     }
 
-    /// The largest end of a record according to all queues.
+    /// The highest log offset at which a record with a queue entry ends.
     pub(super) fn largest_end(&self) -> i64 {
         self.all().filter_map(Queue::last_end).max().unwrap_or(0)
     }
@@ -148,7 +152,7 @@ impl QueueCheck {
         record: &DispatchRecord<'_>,
         findings: &mut Findings,
     ) -> Result<(), StoreError> {
-        let number = record.queue_offset.get();
+        let queue_offset = record.queue_offset.get();
         let at = record.physical_offset.get();
         let name = || (record.topic.to_owned(), record.queue_id);
         let queue = self
@@ -159,20 +163,21 @@ impl QueueCheck {
             *self.without_files.entry(name()).or_default() += 1;
             return Ok(());
         };
-        if number < queue.first {
+        if queue_offset < queue.first {
             // The entry's file was deleted, or the record belongs to a deleted topic of the same name.
             self.counts.superseded += 1;
             return Ok(());
         }
-        // The queue offsets have gone back, so the topic was recreated. That explains the entries in `newer`.
-        if number < queue.next {
-            self.counts.superseded += std::mem::take(&mut queue.newer_total);
-            queue.newer.clear();
+        // The queue offsets have gone back, so the topic was recreated. That explains the suspect entries.
+        if queue_offset < queue.next {
+            self.counts.superseded += std::mem::take(&mut queue.suspect_count);
+            queue.suspect_entries.clear();
         }
-        // The log had no records for the numbers that this record skips.
-        for skipped in queue.next..number.min(queue.end) {
+        // Check the queue offsets between the previous record and this one, for which the log had no records.
+        for skipped in queue.next..queue_offset.min(queue.end) {
             let entry = queue.entry(skipped)?;
-            // An entry that refers to a later record may belong to a newer message with the same number.
+            // The entry is dangling if it points into the part of the log already scanned. If it points further ahead,
+            // it may belong to a recreated topic.
             if let Some(entry) = entry.filter(is_message)
                 && (self.log_min..at).contains(&entry.physical_offset)
             {
@@ -183,21 +188,21 @@ impl QueueCheck {
                 });
             }
         }
-        queue.next = number + 1;
+        queue.next = queue_offset + 1;
         let expected = QueueEntry {
             physical_offset: at,
             size: record.size,
             tags_code: record.tags_code,
         };
-        match queue.entry(number)? {
+        match queue.entry(queue_offset)? {
             Some(entry) if entry.is_filler() && record.damaged => self.counts.matched += 1,
             // The record was not dispatched to its queue yet.
-            None if number >= queue.end => self.counts.behind += 1,
+            None if queue_offset >= queue.end => self.counts.behind += 1,
             Some(entry) if is_message(&entry) => {
                 if entry.physical_offset > at {
-                    queue.newer_total += 1;
-                    if queue.newer.len() < MAX_NEWER {
-                        queue.newer.push((number, entry, expected));
+                    queue.suspect_count += 1;
+                    if queue.suspect_entries.len() < MAX_SUSPECT_ENTRIES {
+                        queue.suspect_entries.push((queue_offset, entry, expected));
                     }
                 } else if (entry.physical_offset, entry.size) == (at, record.size)
                     && (record.damaged || queue.has_tags_code_of(record, entry.tags_code)?)
@@ -206,7 +211,7 @@ impl QueueCheck {
                 } else {
                     findings.add(Finding::EntryWrong {
                         queue: name(),
-                        number,
+                        number: queue_offset,
                         entry,
                         expected,
                     });
@@ -214,7 +219,7 @@ impl QueueCheck {
             }
             _ => findings.add(Finding::EntryMissing {
                 queue: name(),
-                number,
+                number: queue_offset,
                 at: record.physical_offset,
             }),
         }
@@ -226,15 +231,15 @@ impl QueueCheck {
         &mut self,
         record: &DispatchRecord<'_>,
     ) -> Result<(), StoreError> {
-        let (number, at) = (record.queue_offset.get(), record.physical_offset.get());
+        let (queue_offset, at) = (record.queue_offset.get(), record.physical_offset.get());
         self.counts.superseded += u64::from(record.is_consumable());
         let queues = self.queues.get_mut(record.topic);
         let Some(queue) = queues.and_then(|queues| queues.get_mut(&record.queue_id)) else {
             return Ok(());
         };
-        let entry = queue.entry(number)?.filter(is_message);
+        let entry = queue.entry(queue_offset)?.filter(is_message);
         if entry.is_some_and(|entry| entry.physical_offset == at) {
-            queue.next = queue.next.max(number + 1);
+            queue.next = queue.next.max(queue_offset + 1);
             let name = (record.topic.to_owned(), record.queue_id);
             *self.deleted_entries.entry(name).or_default() += 1;
         }
@@ -252,25 +257,25 @@ impl QueueCheck {
                         to,
                     });
                 }
-                // No restart of the offsets has explained the entries in `newer`, so they are wrong.
-                let unlisted = queue.newer_total - queue.newer.len() as u64;
+                // The topic was not recreated after these suspect entries, so they are wrong.
+                let unlisted = queue.suspect_count - queue.suspect_entries.len() as u64;
                 findings.total += unlisted;
-                for (number, entry, expected) in queue.newer.drain(..) {
+                for (queue_offset, entry, expected) in queue.suspect_entries.drain(..) {
                     findings.add(Finding::EntryWrong {
                         queue: (topic.clone(), *queue_id),
-                        number,
+                        number: queue_offset,
                         entry,
                         expected,
                     });
                 }
-                for number in queue.next..queue.end {
-                    let entry = queue.entry(number)?.filter(is_message);
+                for queue_offset in queue.next..queue.end {
+                    let entry = queue.entry(queue_offset)?.filter(is_message);
                     let Some(entry) = entry.filter(|e| e.physical_offset >= self.log_min) else {
                         continue;
                     };
                     findings.add(Finding::EntryDangling {
                         queue: (topic.clone(), *queue_id),
-                        number,
+                        number: queue_offset,
                         entry,
                     });
                 }
@@ -333,28 +338,31 @@ impl Queue {
     }
 
     /// Returns an entry, if it was written.
-    fn entry(&mut self, number: i64) -> Result<Option<QueueEntry>, StoreError> {
-        let (from, block) = &self.block;
-        let cached = usize::try_from(number - from)
+    fn entry(&mut self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
+        let (from, block) = &self.cached_block;
+        let cached = usize::try_from(queue_offset - from)
             .ok()
             .and_then(|at| block.get(at).copied());
         let entry = match cached {
             Some(entry) => Some(entry),
             None => {
-                self.block = (number, self.read(number, number + ENTRIES_PER_READ)?);
-                self.block.1.first().copied()
+                self.cached_block = (
+                    queue_offset,
+                    self.read(queue_offset, queue_offset + ENTRIES_PER_READ)?,
+                );
+                self.cached_block.1.first().copied()
             }
         };
         Ok(entry.filter(QueueEntry::is_written))
     }
 
-    /// The number after the last written entry. The rest of a file contains zeros.
+    /// The queue offset after the last written entry. The rest of a file contains zeros.
     fn find_end(&self) -> Result<i64, StoreError> {
         let last = self.last(i64::MAX, QueueEntry::is_written)?;
-        Ok(last.map_or(self.first, |(number, _)| number + 1))
+        Ok(last.map_or(self.first, |(queue_offset, _)| queue_offset + 1))
     }
 
-    /// The last entry below `below` that satisfies `predicate`, with its number.
+    /// The last entry below the queue offset `below` that satisfies `predicate`, with its queue offset.
     fn last(
         &self,
         below: i64,
@@ -395,23 +403,23 @@ impl Queue {
         record: &DispatchRecord<'_>,
         tags_code: i64,
     ) -> Result<bool, StoreError> {
-        if !is_address(tags_code) || self.ext.is_empty() {
+        if !is_address(tags_code) || self.ext_files.is_empty() {
             return Ok(record.accepts_tags_code(tags_code));
         }
         let position = position_of(tags_code);
-        let file = self.ext.iter().find(|(start, ..)| {
-            (*start..start.saturating_add(self.ext_len as i64)).contains(&position)
+        let file = self.ext_files.iter().find(|(start, ..)| {
+            (*start..start.saturating_add(self.ext_file_len as i64)).contains(&position)
         });
         let Some((start, _, path)) = file else {
             return Ok(false);
         };
-        let unit = read_at(path, (position - start) as u64, UNIT_HEAD)?;
-        let word = |at: usize| {
+        let unit = read_at(path, (position - start) as u64, EXT_UNIT_HEADER_LEN)?;
+        let i64_at = |at: usize| {
             unit.get(at..)
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i64::from_be_bytes(*word))
         };
-        Ok(word(2).is_some_and(|code| record.accepts_tags_code(code))
-            && word(10) == Some(record.store_timestamp))
+        Ok(i64_at(2).is_some_and(|code| record.accepts_tags_code(code))
+            && i64_at(10) == Some(record.store_timestamp))
     }
 }

@@ -1,5 +1,8 @@
 //! The report of a store's read-only verification: the problems found in the commit log, the consume queues and the key
 //! index, and whether a broker's next recovery would fix them.
+//!
+//! A consume queue has one entry per message: its log offset, its size, and a hash of its tag (the "tags code"). The
+//! `number` of a queue entry or a message is its queue offset.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,9 +17,9 @@ use crate::recovery::{Cut, RecoveryReport};
 /// A problem in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A corrupt range of the log. The next recovery lists it, and it is never served.
+    /// A corrupt range of the log. The next recovery records it as corrupt, and its messages are never served.
     Damaged(DamagedRange),
-    /// The log ends here, but there is data after its end. The next recovery truncates it.
+    /// The valid log ends before the data does, as after a torn write. The next recovery truncates the rest.
     Cut(Cut),
     /// A file that is too short. Its missing end counts as zeros.
     ShortFile {
@@ -24,16 +27,16 @@ pub enum Finding {
         path: PathBuf,
         /// Its length.
         len: u64,
-        /// The length of all others.
+        /// The length of the other files of its kind.
         expected: u64,
     },
     /// Files are missing in the middle of a queue. The next start creates the queue again.
     QueueGap {
         /// The queue's folder.
         folder: PathBuf,
-        /// Number of the first entry that is missing.
+        /// Queue offset of the first missing entry.
         from: i64,
-        /// Number of the next entry that exists.
+        /// Queue offset of the next entry that exists.
         to: i64,
     },
     /// The log has messages of a queue without files. Either its topic was deleted, or the files were lost.
@@ -52,7 +55,7 @@ pub enum Finding {
         /// Offset of its record.
         at: PhysicalOffset,
     },
-    /// An entry contains another offset, length or tags code than the message with its number.
+    /// An entry's log offset, size or tags code differs from that of the message with its queue offset.
     EntryWrong {
         /// Topic and queue.
         queue: (String, i32),
@@ -223,7 +226,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The first findings, and their total number.
+/// The findings of a verification. All are counted, but only the first `max_listed` are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// The first findings.
@@ -236,7 +239,7 @@ pub struct Findings {
     /// The number of findings that the next recovery fixes.
     recoverable: u64,
     /// The first findings that recovery does not fix.
-    damage: Vec<Finding>,
+    unrecoverable: Vec<Finding>,
 }
 
 impl Findings {
@@ -254,35 +257,36 @@ impl Findings {
             .is_some_and(|from| finding.is_fixed_by_recovery(from))
         {
             self.recoverable += 1;
-        } else if self.damage.len() < self.max_listed {
-            self.damage.push(finding.clone());
+        } else if self.unrecoverable.len() < self.max_listed {
+            self.unrecoverable.push(finding.clone());
         }
         if self.list.len() < self.max_listed {
             self.list.push(finding);
         }
     }
 
-    /// The first findings that neither a crash nor copying a running store explains, and their total number.
+    /// The findings that indicate real corruption: those that the next recovery does not fix, unlike the normal effects
+    /// of a crash or of copying a running store. Returns the first of them, and their total number.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
-        (&self.damage, self.total - self.recoverable)
+        (&self.unrecoverable, self.total - self.recoverable)
     }
 }
 
-/// Numbers about consume queues.
+/// What the verification of the consume queues has counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounts {
     /// Number of queues.
     pub queues: u64,
-    /// Entries that refer to the message with their number.
+    /// Entries that point to the right message.
     pub matched: u64,
     /// Messages after the end of their queue. The next start adds them.
     pub behind: u64,
-    /// Messages of deleted topics, and messages whose number was assigned to a newer one.
+    /// Messages that need no entry: their topic was deleted, or their queue offset was reassigned to a newer message.
     pub superseded: u64,
 }
 
-/// Numbers about index files.
+/// What the verification of the key index has counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexCounts {
     /// Number of files.

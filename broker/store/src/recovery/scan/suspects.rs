@@ -1,8 +1,12 @@
 //! How the recovery scan handles corruption in the commit log: whether the log ends there, where the scan resumes, and
 //! what lies after the log's end.
 //!
-//! A *torn tail* is corruption that the last crash explains. `durable` is the offset up to which the log is known to
-//! have been on disk. `SEAL` is the checksum property at the end of a record.
+//! - A *torn tail* is corruption at the end of the log, caused by writes that the last crash interrupted.
+//! - A *hole* is corruption that is followed by intact records.
+//! - An *end mark* (`MAGIC_BLANK`) pads the unused rest of a log file.
+//! - `SEAL` is the checksum property at the end of a record.
+//! - `durable` is the offset up to which the log is known to have been on disk.
+//! - `derived` is the data built from the log: the consume queues and the key index.
 
 use std::ops::Range;
 
@@ -25,11 +29,12 @@ use crate::recovery::tail::TornWrites;
 /// This many bytes after the log's end are searched to find out whether truncation discards any data.
 const TRAILING_SEARCH_BYTES: i64 = 4 << 20;
 
-/// A part that is probably damaged. It is reported once a whole record follows it.
+/// A corrupt range that may be either the end of the log or a hole. It is reported as a hole once an intact record
+/// follows it.
 #[derive(Clone)]
 pub(super) struct Suspect {
     pub(super) range: DamagedRange,
-    /// The record, if its lengths are valid.
+    /// The record's bytes if its length fields are consistent, and otherwise empty.
     pub(super) bytes: Vec<u8>,
 }
 
@@ -39,7 +44,7 @@ impl Suspect {
         self.bytes.last().is_some_and(|byte| *byte != 0)
     }
 
-    /// Damage without a readable record.
+    /// A corrupt range without a readable record.
     pub(super) fn without_record(from: i64, to: i64, reason: String) -> Self {
         Self {
             range: DamagedRange::without_record(from..to, reason),
@@ -49,7 +54,8 @@ impl Suspect {
 }
 
 impl Pass<'_, '_> {
-    /// The end of the record at `at`, if only its size is wrong, or if its size leads to another record.
+    /// Finds the end of the record at `at`, whose header is corrupt. This succeeds if the record is intact once its
+    /// size field is corrected, or if another record starts where the size field points.
     pub(super) fn end_despite_damaged_head(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
         let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
@@ -64,16 +70,16 @@ impl Pass<'_, '_> {
             }
         }
         let stated_end = at + i64::from(size);
-        Ok((size > 0 && self.may_begin_at(stated_end, at)?).then_some(stated_end))
+        Ok((size > 0 && self.is_plausible_record_start(stated_end, at)?).then_some(stated_end))
     }
 
-    /// Whether the last crash explains this damage.
-    pub(super) fn starts_torn_tail(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
-        let at = damage.range.from.get();
+    /// Whether writes that the last crash interrupted explain this corruption. Also updates `found_torn_tail`.
+    pub(super) fn starts_torn_tail(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
+        let at = suspect.range.from.get();
         let is_torn = match self.scan.tail.torn {
             TornWrites::LastWrite => false,
             TornWrites::AnyFrom(start) => at >= start,
-            TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(damage)?,
+            TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(suspect)?,
         };
         // If other corruption comes directly before, the log ends there instead, and not at a torn tail.
         self.found_torn_tail = is_torn && self.suspects.is_empty();
@@ -81,16 +87,16 @@ impl Pass<'_, '_> {
     }
 
     /// Whether the corrupt range is all zeros within one of the disk sectors that it touches, as after a lost write.
-    fn has_sector_of_zeros(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+    fn has_sector_of_zeros(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let file_size = self.scan.config.mapped_file_size_commit_log as i64;
-        let mut at = damage.range.from.get();
+        let mut at = suspect.range.from.get();
         let base = at - at % file_size;
-        let to = damage.range.to.get().max(at + MIN_RECORD_LEN as i64);
+        let to = suspect.range.to.get().max(at + MIN_RECORD_LEN as i64);
         while at < to.min(base + file_size) {
             let len = SECTOR - (at - base) as usize % SECTOR;
-            // Ignore a piece that has only the first bytes of a valid size field: those may be zero even if they were
-            // written.
-            let is_in_valid_size_field = len < size_of::<i32>() && !damage.bytes.is_empty();
+            // The record may start less than four bytes before a sector's end. That piece holds only the high bytes of
+            // the size field, which may well be zero in a valid record, so it proves no lost write.
+            let is_in_valid_size_field = len < size_of::<i32>() && !suspect.bytes.is_empty();
             if !is_in_valid_size_field && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0)
             {
                 return Ok(true);
@@ -110,33 +116,37 @@ impl Pass<'_, '_> {
     }
 
     /// Moves the scanner past a corrupt record that states its size. Returns false if the log ends at that record.
-    pub(super) fn skip_corrupt_record(&mut self, damage: Suspect) -> Result<bool, StoreError> {
-        if let Ok(record) = RecordRef::parse_slice(&damage.bytes)
-            && damage.is_complete()
+    pub(super) fn skip_corrupt_record(&mut self, suspect: Suspect) -> Result<bool, StoreError> {
+        if let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
+            && suspect.is_complete()
         {
             self.derived.see_damaged(&record);
         }
-        let Range { start, end } = damage.range.log_range();
+        let Range { start, end } = suspect.range.log_range();
         // If the record's length fields do not add up, its size may be wrong and still point to another record.
-        let is_size_doubtful = damage.bytes.is_empty() && start < self.durable;
-        if is_size_doubtful || !self.may_begin_at(end, start)? {
-            return self.resync(damage);
+        let is_size_doubtful = suspect.bytes.is_empty() && start < self.durable;
+        if is_size_doubtful || !self.is_plausible_record_start(end, start)? {
+            return self.resync(suspect);
         }
         self.scanner.seek(end);
-        self.suspects.push(damage);
+        self.suspects.push(suspect);
         Ok(true)
     }
 
-    /// Whether a record or an end mark seems to start at `at`, in the file that contains `before`. Checks only its
-    /// head.
-    fn may_begin_at(&mut self, at: i64, before: i64) -> Result<bool, StoreError> {
-        let file_end =
-            self.scan.file_start(before) + self.scan.config.mapped_file_size_commit_log as i64;
+    /// Whether a record or an end mark seems to start at `at`, in the file that contains `previous_start`. Checks only
+    /// the header.
+    fn is_plausible_record_start(
+        &mut self,
+        at: i64,
+        previous_start: i64,
+    ) -> Result<bool, StoreError> {
+        let file_end = self.scan.file_start(previous_start)
+            + self.scan.config.mapped_file_size_commit_log as i64;
         if at + BLANK_LEN as i64 > file_end {
             return Ok(false);
         }
         let head = self.scanner.peek(at, PHYSICAL_OFFSET_AT + 8)?;
-        let word = |from: usize| {
+        let i32_at = |from: usize| {
             head.get(from..)
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i32::from_be_bytes(*word))
@@ -145,7 +155,7 @@ impl Pass<'_, '_> {
             .get(PHYSICAL_OFFSET_AT..)
             .and_then(|rest| rest.first_chunk())
             .map(|stated_offset| i64::from_be_bytes(*stated_offset));
-        Ok(match (word(TOTAL_SIZE_AT), word(MAGIC_AT)) {
+        Ok(match (i32_at(TOTAL_SIZE_AT), i32_at(MAGIC_AT)) {
             (Some(size), Some(MAGIC_BLANK)) => i64::from(size) == file_end - at,
             (Some(size), Some(MAGIC_V1 | MAGIC_V2)) => {
                 stated_offset == Some(at)
@@ -156,9 +166,9 @@ impl Pass<'_, '_> {
         })
     }
 
-    /// After damage, moves the scanner to the next whole record. Returns false if the log ends here.
-    pub(super) fn resync(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
-        let at = damage.range.from.get();
+    /// After corruption, moves the scanner to the next intact record. Returns false if the log ends here.
+    pub(super) fn resync(&mut self, mut suspect: Suspect) -> Result<bool, StoreError> {
+        let at = suspect.range.from.get();
         // Corruption beyond the part that is known to have been on disk ends the log.
         if at >= self.durable {
             return Ok(false);
@@ -166,21 +176,22 @@ impl Pass<'_, '_> {
         // Ignore stale records, which an earlier truncation has left behind.
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
-        let queued_in = |range| self.derived.record_starts(range);
-        let Some(next) = self
-            .search
-            .end_of_hole(at, self.durable, is_current, queued_in)?
+        let known_record_starts = |range| self.derived.record_starts(range);
+        let Some(next) =
+            self.search
+                .end_of_corruption(at, self.durable, is_current, known_record_starts)?
         else {
             return Ok(false);
         };
-        damage.range.to = PhysicalOffset(next);
-        self.suspects.push(damage);
+        suspect.range.to = PhysicalOffset(next);
+        self.suspects.push(suspect);
         self.scanner.seek(next);
         Ok(true)
     }
 
-    /// The end of the last completely written record at or after the corruption at `from`. Bytes in a message body that
-    /// only look like a record may count: the result only decides on a quarantine copy or an alarm.
+    /// The end of the last completely written record at or after the corruption at `from`. A message body that looks
+    /// like a record may give a false positive. That is harmless, because the result only decides whether to keep a
+    /// copy of the truncated bytes or raise an alarm.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
         // Allow for the longest possible record, because `maxMessageSize` may have been higher when it was written.
         let max_gap = TRAILING_SEARCH_BYTES + LONGEST_RECORD as i64;
@@ -206,12 +217,12 @@ impl Pass<'_, '_> {
 
     /// Whether there is anything but zeros after the end. Searches only a few megabytes.
     pub(super) fn has_data_after(&mut self, end: i64) -> Result<bool, StoreError> {
-        let is_blank = |head: &[u8]| {
+        let is_end_mark = |head: &[u8]| {
             head.get(MAGIC_AT..).and_then(|rest| rest.first_chunk())
                 == Some(&MAGIC_BLANK.to_be_bytes())
         };
         // An end mark with nothing after it is no loss.
-        if is_blank(self.scanner.peek(end, BLANK_LEN)?) {
+        if is_end_mark(self.scanner.peek(end, BLANK_LEN)?) {
             let next =
                 self.scan.file_start(end) + self.scan.config.mapped_file_size_commit_log as i64;
             return Ok(self
@@ -251,7 +262,7 @@ pub(super) fn confirm_holes(
             reason = %suspect.range.reason,
             "damaged part of the commit log: never served"
         );
-        // For a deleted topic, not even the queue offset is kept.
+        // If the corrupt record's queue is known, reserve its queue offset, unless its topic was deleted.
         if suspect.range.record.is_some()
             && let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && !derived.is_deleted(&record)
