@@ -1,9 +1,13 @@
-//! Commits and rolls back transactions (`EndTransactionProcessor` of RocketMQ 4.9.8). Either "end" appends an op
-//! message, which marks the half (prepared) message as done. A commit appends the real message together with it.
+//! Ends transactions, by commit or rollback (`EndTransactionProcessor` of RocketMQ 4.9.8). An open transaction is
+//! a *half message*, stored in a system topic where consumers do not see it. Ending it appends an *op message*, which
+//! marks the half message as done. A commit also appends the real message.
 //!
-//! Only the first end of a transaction takes effect. A later end is refused if it contradicts the first. The broker's
-//! tables record only that a transaction has ended, so a rollback's op message gets a key by which the index finds it.
-//! Checks copy half messages, so a transaction is identified by `first`, the queue offset of its original half message.
+//! Only the first end of a transaction takes effect, and a later one is refused if it contradicts the first. The
+//! broker's tables record only that a transaction has ended, not how. So a rollback's op message gets a message key,
+//! and a repeated end looks for that key in the store's key index.
+//!
+//! When the broker asks a producer about an open transaction (a *check*), it may append a new copy of the half message.
+//! So a transaction is identified by the queue offset of its original half message.
 
 use std::time::Duration;
 
@@ -44,7 +48,7 @@ struct EndPlan {
     queue_id: i32,
 }
 
-/// When the end of a transaction was stored.
+/// Whether this request has stored the transaction's end, or an earlier request had.
 enum Stored {
     Now,
     Before,
@@ -72,19 +76,19 @@ impl Transactions {
         header: &EndTransactionRequest<'_>,
     ) -> Result<MessageView, Refusal> {
         let log_offset = header.commit_log_offset;
-        half::moved_copy(self, log_offset, header.tran_state_table_offset)?
-            .map_or_else(|| read(self, log_offset), Ok)
+        half::find_copy_of_deleted_half(self, log_offset, header.tran_state_table_offset)?
+            .map_or_else(|| read_half_message(self, log_offset), Ok)
     }
 
     /// Commits or rolls back a transaction. Blocks this thread if the log has to wait for its next file.
     pub(crate) fn end(
         &self,
         header: &EndTransactionRequest<'_>,
-        is_sdk: bool,
+        is_grpc_client: bool,
     ) -> Result<EndOutcome, Refusal> {
         let durability = self.log.capture_durability();
         let config = self.config.to_arc();
-        let Some(end) = plan(self, &config, header, is_sdk)? else {
+        let Some(end) = plan(self, &config, header, is_grpc_client)? else {
             return Ok(EndOutcome::Undecided);
         };
         Ok(match end.store(self, &config)? {
@@ -103,7 +107,7 @@ fn plan(
     transactions: &Transactions,
     config: &BrokerConfig,
     header: &EndTransactionRequest<'_>,
-    is_sdk: bool,
+    is_grpc_client: bool,
 ) -> Result<Option<EndPlan>, Refusal> {
     if config.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
@@ -117,23 +121,23 @@ fn plan(
         _ => return Ok(None),
     };
     let log_offset = header.commit_log_offset;
-    let offset = header.tran_state_table_offset;
+    let queue_offset = header.tran_state_table_offset;
     // If retention has deleted the original half message, use its current copy. The request's offsets cannot match that
     // copy, so they are not compared.
-    let moved = half::moved_copy(transactions, log_offset, offset)?;
+    let moved = half::find_copy_of_deleted_half(transactions, log_offset, queue_offset)?;
     let is_moved = moved.is_some();
-    let half = moved.map_or_else(|| read(transactions, log_offset), Ok)?;
+    let half = moved.map_or_else(|| read_half_message(transactions, log_offset), Ok)?;
     let properties = half.properties();
     if properties.get(property::PGROUP).unwrap_or_default() != header.producer_group {
         return Err(Refusal::error("The producer group wrong"));
     }
-    if !is_moved && half.queue_offset() != offset {
+    if !is_moved && half.queue_offset() != queue_offset {
         return Err(Refusal::error("The transaction state table offset wrong"));
     }
     if !is_moved && half.physical_offset() != log_offset {
         return Err(Refusal::error("The commit log offset wrong"));
     }
-    if !matches_id(&half, log_offset, header.msg_id, is_sdk) {
+    if !matches_id(&half, log_offset, header.msg_id, is_grpc_client) {
         return Err(Refusal::error(
             "The transaction id is that of another message",
         ));
@@ -151,13 +155,13 @@ fn plan(
     Ok(Some(end))
 }
 
-/// Whether the request's message id matches this half message. After a failover that lost messages, another half
-/// message may have the offsets that the producer knows. Unlike gRPC (SDK) clients, remoting clients may send no id, or
-/// an id that contains the log offset.
-fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_sdk: bool) -> bool {
+/// Whether the request's message id matches this half message. The offsets alone are not enough: after a failover that
+/// lost messages, another half message may have them. A gRPC client must send the message's unique key. A remoting
+/// client may also send no id, or the id that encodes the log offset.
+fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_grpc_client: bool) -> bool {
     match half.unique_key() {
         Some(key) if key == id => true,
-        _ if is_sdk => false,
+        _ if is_grpc_client => false,
         Some(_) => {
             id.is_empty()
                 || id.parse::<OffsetId>().is_ok_and(|id| {
@@ -171,20 +175,20 @@ fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_sdk: bool) -> bo
     }
 }
 
-fn rollback_key(first: i64) -> String {
-    format!("rollback-{first}")
+fn rollback_key(original_offset: i64) -> String {
+    format!("rollback-{original_offset}")
 }
 
-/// The properties of the op message that rolls back the transaction which began with the half message `first`.
-pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
+/// The properties of the op message that rolls back the transaction whose original half message has this queue offset.
+pub(super) fn rollback_properties(original_offset: i64) -> PropertiesBuf {
     let mut properties = half::op_properties();
-    properties.push(property::KEYS, &rollback_key(first));
+    properties.push(property::KEYS, &rollback_key(original_offset));
     properties
 }
 
 /// Whether the log has a rollback below `log_end` for the transaction of this half message.
 fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<bool, Refusal> {
-    let first = first_half_offset(half);
+    let original_offset = first_half_offset(half);
     let unknown = |why: &str| {
         Refusal::error(format!(
             "The transaction has ended before, but it is not known how: {why}"
@@ -197,7 +201,7 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
         return Err(unknown("the index lacks the newest messages, so try again"));
     }
     let topic = name::TRANS_OP_HALF_TOPIC;
-    let key = rollback_key(first);
+    let key = rollback_key(original_offset);
     let found = store
         .reader()
         .query_unlimited(topic, &key, MAX_RECORDS, 0, i64::MAX)?
@@ -206,10 +210,11 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
     let mut records = found
         .into_iter()
         .filter_map(|record| MessageView::parse(record).ok());
-    if records.any(|op| Origin::of(&op) == Some(Origin::EndsTransaction(first))) {
+    if records.any(|op| Origin::of(&op) == Some(Origin::EndsTransaction(original_offset))) {
         Ok(true)
     } else if half.physical_offset() < store.log().min_offset().get() {
-        // The rollback would follow the half message, and may have been deleted with it while this request waited.
+        // No rollback was found, but retention has deleted the half message while this request waited, and may have
+        // deleted the rollback with it.
         Err(unknown("retention has deleted its records"))
     } else if is_complete {
         Ok(false)
@@ -219,7 +224,7 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
 }
 
 /// Reads the half message at an offset of the log. Refuses other messages.
-fn read(transactions: &Transactions, log_offset: i64) -> Result<MessageView, Refusal> {
+fn read_half_message(transactions: &Transactions, log_offset: i64) -> Result<MessageView, Refusal> {
     let missing = || Refusal::error("Find prepared transaction message failed");
     let reader = transactions.store.reader();
     let record = match reader.record(PhysicalOffset(log_offset), Blocking::Refused) {
@@ -270,7 +275,7 @@ impl EndPlan {
         Ok(())
     }
 
-    fn message(&self) -> AppendMessage<'_> {
+    fn committed_message(&self) -> AppendMessage<'_> {
         AppendMessage {
             sys_flag: message_flag::with_transaction(
                 self.half.sys_flag(),
@@ -283,18 +288,23 @@ impl EndPlan {
 
     /// Appends the records that end the transaction, unless it has already ended.
     fn store(&self, transactions: &Transactions, config: &BrokerConfig) -> Result<Stored, Refusal> {
-        let first = first_half_offset(&self.half);
+        let original_offset = first_half_offset(&self.half);
         let body = self.half.queue_offset().to_string();
         let properties = if self.commit {
             half::op_properties()
         } else {
-            rollback_properties(first)
+            rollback_properties(original_offset)
         };
         let queue_id = self.half.queue_id();
-        let op = half::op_message(transactions, first, queue_id, &body, &properties);
-        // The writer is a lock, so no other end can come between this check and the append.
+        let op = half::op_message(transactions, original_offset, queue_id, &body, &properties);
+        // `writer` holds an exclusive lock, so no other commit or rollback can come between this check and the append.
         let mut writer = transactions.log.writer_for_copies()?;
-        if transactions.log.tables().ended_transactions.contains(first) {
+        if transactions
+            .log
+            .tables()
+            .ended_transactions
+            .contains(original_offset)
+        {
             return Ok(Stored::Before);
         }
         // On a topic with deduplication, a retried send may have opened several transactions for one message. Only the
@@ -315,7 +325,7 @@ impl EndPlan {
             joins_previous: delivers,
             ..op
         };
-        let records = [self.message(), op];
+        let records = [self.committed_message(), op];
         let records = &records[usize::from(!delivers)..];
         let outcomes = transactions.log.append_copies(&mut writer, records)?;
         if let Some(Err(error)) = outcomes.first() {
@@ -354,13 +364,24 @@ fn end_duplicate(
     writer: &mut Writer<'_, StoreLog>,
     duplicate: &MessageView,
 ) {
-    let first = first_half_offset(duplicate);
-    if transactions.log.tables().ended_transactions.contains(first) {
+    let original_offset = first_half_offset(duplicate);
+    if transactions
+        .log
+        .tables()
+        .ended_transactions
+        .contains(original_offset)
+    {
         return;
     }
     let body = duplicate.queue_offset().to_string();
     let properties = half::op_properties();
-    let op = half::op_message(transactions, first, half::QUEUE, &body, &properties);
+    let op = half::op_message(
+        transactions,
+        original_offset,
+        half::QUEUE,
+        &body,
+        &properties,
+    );
     // After a failure the transaction stays open, and is checked like any other.
     if let Ok([Ok(_)]) = transactions.log.append_copies(writer, &[op]).as_deref() {
         half::count_end(transactions, duplicate, Ending::Commit);
@@ -368,7 +389,8 @@ fn end_duplicate(
 }
 
 impl RepeatedEnd {
-    /// Refuses this end if the first one was the opposite. Searching the index takes one of the `permits`.
+    /// Waits until the first end is durable, and then refuses this one if it is the opposite. `permits` limits
+    /// concurrent searches of the index.
     pub(crate) async fn check(
         self,
         transactions: &Transactions,

@@ -1,6 +1,8 @@
-//! Helpers for the records of transactions. A half message holds an uncommitted message, and an op message marks it as
-//! committed or rolled back. Each check of an open transaction appends a copy of its half message. So a transaction is
-//! identified by `first`, the queue offset of its original half message.
+//! Helpers for the records of transactional messages. A *half message* holds an uncommitted message in an internal
+//! topic, and an *op message* marks it as committed or rolled back. The broker periodically *checks* an open
+//! transaction by asking its producer, and each check appends a new copy of the half message. So a transaction is
+//! identified by `original_offset`, the queue offset of its original half message, which copies and op messages carry
+//! as their `Origin`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,9 +24,9 @@ use crate::waiting::WaitQueue;
 use super::Transactions;
 use super::end::rollback_properties;
 
-/// The only queue of the topics for half messages, op messages and discarded half messages.
+/// The id of the only queue in each of the internal topics for half messages, op messages and discarded half messages.
 pub(super) const QUEUE: i32 = 0;
-/// How long the end of a transaction waits until the newest half messages are in their queue.
+/// How long a commit or rollback waits for the newest half messages to be indexed in their consume queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// Tag of an op message.
 const OP_TAG: &str = "d";
@@ -44,11 +46,11 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// Builds the op message that ends the transaction `first`. `body` is the queue offset of the half message to mark as
-/// done, as text.
+/// Builds the op message that ends a transaction. `body` is the queue offset of the half message (original or copy) to
+/// mark as done, as text.
 pub(super) fn op_message<'m>(
     transactions: &Transactions,
-    first: i64,
+    original_offset: i64,
     queue_id: i32,
     body: &'m str,
     properties: &'m PropertiesBuf,
@@ -60,7 +62,7 @@ pub(super) fn op_message<'m>(
     );
     AppendMessage {
         // The broker reuses this field to link its own records to their transaction.
-        prepared_transaction_offset: Origin::EndsTransaction(first).encode(),
+        prepared_transaction_offset: Origin::EndsTransaction(original_offset).encode(),
         ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
     }
 }
@@ -73,7 +75,7 @@ pub(super) fn op_properties() -> PropertiesBuf {
 }
 
 /// The queue offset of the half message that `op` marks as done. `None` if the record is no op message.
-pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
+pub(super) fn half_offset_marked_by(op: &MessageView) -> Option<i64> {
     if op.tags() != Some(OP_TAG) {
         return None;
     }
@@ -104,28 +106,28 @@ pub(super) fn refuse_deleted_topic(
     Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
 }
 
-/// If retention has deleted the original half message from log offset `at`, finds its current copy. `None` if the
+/// If retention has deleted the original half message, which was at `log_offset`, finds its current copy. `None` if the
 /// original is still there, or has no pending copy.
-pub(super) fn moved_copy(
+pub(super) fn find_copy_of_deleted_half(
     transactions: &Transactions,
-    at: i64,
-    first: i64,
+    log_offset: i64,
+    original_offset: i64,
 ) -> Result<Option<MessageView>, Refusal> {
-    let is_deleted = (0..transactions.store.log().min_offset().get()).contains(&at);
+    let is_deleted = (0..transactions.store.log().min_offset().get()).contains(&log_offset);
     let Some(queue) = WaitQueue::half_messages(&transactions.store).filter(|_| is_deleted) else {
         return Ok(None);
     };
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
-    // Also search the undispatched tail: a check round moves past a half message once its copy is in the log, perhaps
-    // before the copy is in the consume queue.
-    let stored = store
+    // A half message leaves `waiting` as soon as a check has appended its copy to the log, but the copy enters
+    // `waiting` only when it is indexed in the consume queue. So also search the offsets that are not indexed yet.
+    let next_offset = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);
-    let newest = waiting.end..stored.get();
+    let undispatched = waiting.end..next_offset.get();
     may_block(|| {
-        let copy = find_copy(&queue, waiting, first)?;
-        if copy.is_some() || newest.is_empty() {
+        let copy = find_copy(&queue, waiting, original_offset)?;
+        if copy.is_some() || undispatched.is_empty() {
             return Ok(copy);
         }
         if !store
@@ -136,21 +138,21 @@ pub(super) fn moved_copy(
                 "The newest half messages are not in their queue yet, so try again",
             ));
         }
-        find_copy(&queue, newest, first)
+        find_copy(&queue, undispatched, original_offset)
     })
 }
 
-/// Looks at these queue offsets for a copy of the half message `first`.
+/// Searches these queue offsets for a copy of a transaction's half message.
 fn find_copy(
     queue: &WaitQueue<'_>,
     offsets: Range<i64>,
-    first: i64,
+    original_offset: i64,
 ) -> Result<Option<MessageView>, Refusal> {
     for from in offsets.clone().step_by(BATCH) {
         let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
         let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
         let mut halves = queue.messages(&batch)?.into_iter().flatten();
-        let continues = Some(Origin::ContinuesTransaction(first));
+        let continues = Some(Origin::ContinuesTransaction(original_offset));
         if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
             return Ok(Some(copy.record));
         }
@@ -159,33 +161,49 @@ fn find_copy(
 }
 
 impl Transactions {
-    /// Appends a copy of a half message, unless its topic was deleted. `room` says how full the disk may be for this
-    /// append.
+    /// Appends a copy of a half message, unless its topic was deleted. `disk_allowance` says how full the disk may be
+    /// for this append.
     pub(super) fn append_half_copy(
         &self,
-        room: DiskAllowance,
+        disk_allowance: DiskAllowance,
         half: &MessageView,
         copy: AppendMessage<'_>,
     ) -> Result<AppendResult, Refusal> {
         let mut writer = self.log.journal.writer()?;
         refuse_deleted_topic(self, half)?;
-        let outcome = self.log.append_copies_as(room, &mut writer, &[copy])?.pop();
+        let outcome = self
+            .log
+            .append_copies_as(disk_allowance, &mut writer, &[copy])?
+            .pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
     /// Rolls back a transaction whose topic was deleted.
-    pub(super) fn drop_half(&self, room: DiskAllowance, half: &MessageView) -> Result<(), Refusal> {
-        let first = first_half_offset(half);
+    pub(super) fn drop_half(
+        &self,
+        disk_allowance: DiskAllowance,
+        half: &MessageView,
+    ) -> Result<(), Refusal> {
+        let original_offset = first_half_offset(half);
         let body = half.queue_offset().to_string();
-        let properties = rollback_properties(first);
-        let op = op_message(self, first, QUEUE, &body, &properties);
+        let properties = rollback_properties(original_offset);
+        let op = op_message(self, original_offset, QUEUE, &body, &properties);
         let mut writer = self.log.journal.writer()?;
-        if self.log.tables().ended_transactions.contains(first) {
+        if self
+            .log
+            .tables()
+            .ended_transactions
+            .contains(original_offset)
+        {
             return Ok(());
         }
-        if let Some(Err(error)) = self.log.append_copies_as(room, &mut writer, &[op])?.first() {
+        if let Some(Err(error)) = self
+            .log
+            .append_copies_as(disk_allowance, &mut writer, &[op])?
+            .first()
+        {
             return Err(Refusal::from_append_error(&self.store, error));
         }
         drop(writer);
@@ -202,12 +220,13 @@ impl Transactions {
     }
 }
 
-/// Counts the end of a half message's transaction.
+/// Records a commit or rollback in the transaction statistics.
 pub(super) fn count_end(transactions: &Transactions, half: &MessageView, ending: Ending) {
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
     let born_ms = half.born_timestamp();
     let age_ms = transactions.clock.now_ms() - born_ms;
     let stats = transactions.stats.transactions.of(topic);
-    // Only transactions that began after this broker's start were counted as open.
+    // The last argument tells whether the transaction was counted as open, which it was only if it began after this
+    // broker's start.
     stats.ended(ending, age_ms, born_ms >= transactions.started_ms);
 }

@@ -1,13 +1,19 @@
-//! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A round scans the
-//! half (uncommitted) messages in order, up to the first that is too young. It skips those that an op message marks as
-//! ended. Each other message is discarded, or copied to the end of the queue while its producer is asked for the
-//! outcome. Progress is stored as offsets of the group `CID_RMQ_SYS_TRANS`.
+//! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8).
+//!
+//! An uncommitted message waits in a system queue as a *half message*. Its commit or rollback *ends* it, and appends
+//! an *op message* to a second queue. A *check* asks a producer for the outcome; after too many checks, the message is
+//! discarded.
+//!
+//! A *round* scans the half messages in order, up to the first that is too young to check. It skips those that have
+//! ended. Each other message is discarded, or copied to the end of the queue, where a later round finds it again. The
+//! scan positions are stored as offsets of the group `CID_RMQ_SYS_TRANS`.
 //!
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
 //! * Waiting for a message's own immunity time (the age below which it is not checked) does not count as a check.
-//! * Up to a certain age, neither does a round in which no producer is connected.
+//! * A round in which no producer is connected does not count as a check either, until the message is older than
+//!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
 //! * Half messages outlive retention: a move-only round copies them out of expiring log files.
 
@@ -55,11 +61,12 @@ struct Round {
     /// The stored offsets in the half queue and the op queue when the round started.
     initial_offsets: (i64, i64),
     /// The queue offsets of the half messages that have an op message.
-    done: HashSet<i64>,
+    ended_half_offsets: HashSet<i64>,
     /// The op messages read so far, in order: (the op's queue offset, the queue offset of its half message).
     ops: Vec<(i64, Option<i64>)>,
-    /// The next queue offsets to read in the op queue and, in the next field, the half queue.
+    /// The next offset to read in the op queue.
     next_op: i64,
+    /// The next offset to read in the half queue.
     next_half: i64,
     durability: Durability,
     /// Half messages whose producers are still to be asked, with the properties and the position of their copies.
@@ -70,9 +77,9 @@ struct Round {
     failure: Option<Refusal>,
 }
 
-enum Step {
-    Next,
-    End,
+enum ScanControl {
+    Continue,
+    Stop,
 }
 
 impl Transactions {
@@ -111,7 +118,7 @@ impl Transactions {
         let mut has_more = true;
         while has_more {
             (round, has_more) = in_thread(move || {
-                let has_more = round.next_batch();
+                let has_more = round.scan_next_batch();
                 (round, has_more)
             })
             .await?;
@@ -120,16 +127,16 @@ impl Transactions {
         in_thread(move || round.finish()).await
     }
 
-    /// `None`: this broker is no master, or has had no transaction.
+    /// Prepares a round. Returns `None` if this broker is not the master, or has never stored a half message.
     fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
         let reader = self.store.reader();
         let durability = self.log.capture_durability().allow_without_slave();
-        // Only a master can get the journal's writer.
+        // Return unless this broker is master: only a master can lock the journal (its metadata log) for writing.
         drop(self.log.journal.writer().ok()?);
         let offsets_of = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
-            // Use the log's next offset, not the consume queue's end: after a failover, the stored progress may be
-            // above the high watermark.
+            // Take the queue's end from the commit log. The reader shows only messages below the high watermark, and
+            // after a failover a valid stored offset may lie above that.
             let max = self.store.log_store().next_queue_offset(topic, QUEUE).get();
             let stored = self.offsets.get(name::TRANS_CONSUMER_GROUP, topic, QUEUE);
             (min, stored.unwrap_or(min), max)
@@ -139,7 +146,7 @@ impl Transactions {
         if half_max == 0 {
             return None;
         }
-        let (next_half, op) = if half_stored > half_max || op_stored > op_max {
+        let (next_half, next_op) = if half_stored > half_max || op_stored > op_max {
             tracing::warn!(
                 half_stored,
                 half_max,
@@ -158,9 +165,9 @@ impl Transactions {
             moves_below,
             start_ms: self.clock.now_ms(),
             started: Instant::now(),
-            done: HashSet::new(),
+            ended_half_offsets: HashSet::new(),
             ops: Vec::new(),
-            next_op: op,
+            next_op,
             next_half,
             durability,
             pending_checks: Vec::new(),
@@ -176,7 +183,7 @@ impl Transactions {
 
 impl Round {
     /// Goes through the next half messages. Returns whether the round goes on.
-    fn next_batch(&mut self) -> bool {
+    fn scan_next_batch(&mut self) -> bool {
         if self.started.elapsed() >= MAX_ROUND_TIME || self.transactions.stopping.is_cancelled() {
             return false;
         }
@@ -189,7 +196,7 @@ impl Round {
                 continue;
             };
             self.next_half = message.queue_offset();
-            if let Step::End = self.step(&message) {
+            if let ScanControl::Stop = self.process_half_message(&message) {
                 return false;
             }
             self.next_half += 1;
@@ -245,7 +252,7 @@ impl Round {
         }
     }
 
-    /// Reads all new op messages into `ops` and `done`.
+    /// Reads all new op messages into `ops` and `ended_half_offsets`.
     fn read_ops(&mut self) {
         loop {
             let mut records = Vec::new();
@@ -255,9 +262,9 @@ impl Round {
             };
             for record in records {
                 if let Ok(op) = MessageView::parse(record) {
-                    let marked = half::marked_by(&op);
-                    self.done.extend(marked);
-                    self.ops.push((op.queue_offset(), marked));
+                    let ended_half_offset = half::half_offset_marked_by(&op);
+                    self.ended_half_offsets.extend(ended_half_offset);
+                    self.ops.push((op.queue_offset(), ended_half_offset));
                 }
             }
             self.next_op = next;
@@ -265,30 +272,32 @@ impl Round {
     }
 
     /// Handles one half message: skips it, rolls it back, discards it, requeues it, or prepares its check.
-    fn step(&mut self, message: &MessageView) -> Step {
+    fn process_half_message(&mut self, message: &MessageView) -> ScanControl {
         if self
             .moves_below
             .is_some_and(|below| message.physical_offset() >= below)
         {
-            return Step::End;
+            return ScanControl::Stop;
         }
-        if self.is_done(message) {
-            return Step::Next;
+        if self.has_ended(message) {
+            return ScanControl::Continue;
         }
         if is_topic_deleted(message, &self.transactions.store) {
-            // How full the disk may be for this append.
-            let room = self
+            // The topic was deleted, so roll the transaction back. That appends a record; the allowance says up to
+            // which disk usage it may.
+            let disk_allowance = self
                 .transactions
                 .waiting
                 .room_for_copy(message.physical_offset());
-            return match self.transactions.drop_half(room, message) {
-                Ok(()) => Step::Next,
-                Err(error) => {
-                    self.failed(error, "a transaction of a deleted topic could not be ended")
-                }
+            return match self.transactions.drop_half(disk_allowance, message) {
+                Ok(()) => ScanControl::Continue,
+                Err(error) => self.stop_with_failure(
+                    error,
+                    "a transaction of a deleted topic could not be ended",
+                ),
             };
         }
-        let keys = &self.config.broker;
+        let broker_config = &self.config.broker;
         // `None` while expiry is suspended because the wall clock cannot be trusted. No message is then discarded for
         // its age.
         let trusted_ms = self
@@ -301,8 +310,8 @@ impl Round {
         let rules = Rules {
             start_ms: self.start_ms,
             now_ms: trusted_ms.unwrap_or_else(|| self.transactions.clock.now_ms()),
-            immunity_ms: keys.transaction_time_out,
-            max_checks: keys.transaction_check_max,
+            immunity_ms: broker_config.transaction_time_out,
+            max_checks: broker_config.transaction_check_max,
             max_age_ms: match trusted_ms {
                 Some(_) => max_transaction_ms(&self.config),
                 None => i64::MAX,
@@ -319,36 +328,37 @@ impl Round {
         if matches!(decision, Decision::Ask | Decision::Discard) {
             // The message may have been ended during the round.
             self.read_ops();
-            if self.is_done(message) {
-                return Step::Next;
+            if self.has_ended(message) {
+                return ScanControl::Continue;
             }
         }
-        // Recreate a topic that was lost in a failover now. Once copied, the message no longer shows that the former
-        // master stored it.
+        // A failover may have lost the creation of the message's topic. The topic is recreated for messages that the
+        // former master stored. That must happen now, because a copy would look as if this master had stored it.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
                 .recreate_topic_lost_in_failover(message, topic, queue_id);
         }
         match decision {
-            Decision::End => Step::End,
+            Decision::End => ScanControl::Stop,
             Decision::Discard => self.discard(message, &half),
             Decision::Wait => self.requeue(message),
             Decision::Ask if self.transactions.producers.can_be_asked(message) => {
-                self.ask(message, half.checks + 1)
+                self.requeue_for_check(message, half.checks + 1)
             }
             Decision::Ask => {
                 // No producer is reachable. This uses up a check only after `transactionWaitForProducerMillis`.
                 let is_overdue = trusted_ms.is_some()
                     && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
-                self.wait_for_producer(message, half.checks + i64::from(is_overdue))
+                self.requeue_without_producer(message, half.checks + i64::from(is_overdue))
             }
         }
     }
 
-    /// Whether the message's transaction has ended. Op messages are consulted too, because `ended_transactions` lacks
-    /// the ends that RocketMQ or earlier releases wrote.
-    fn is_done(&self, message: &MessageView) -> bool {
+    /// Whether the message's transaction has ended. The table `ended_transactions` lacks those that ended under
+    /// RocketMQ or an earlier release, so op messages are consulted too: for this message, and for the original of
+    /// which it is a copy.
+    fn has_ended(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
         self.transactions
@@ -356,13 +366,13 @@ impl Round {
             .tables()
             .ended_transactions
             .contains(first_half_offset(message))
-            || self.done.contains(&message.queue_offset())
-            || original.is_some_and(|original| self.done.contains(&original))
+            || self.ended_half_offsets.contains(&message.queue_offset())
+            || original.is_some_and(|original| self.ended_half_offsets.contains(&original))
     }
 
     /// Appends a copy of a half message, in the same transaction, and returns the copy's properties and position. The
     /// `added` properties are omitted if they do not fit.
-    fn copy(
+    fn append_copy(
         &self,
         message: &MessageView,
         topic: &str,
@@ -390,12 +400,12 @@ impl Round {
             properties = with_properties(original, &[]);
         }
         // Decide how full the disk may be for the copy.
-        let room = match self.moves_below {
+        let disk_allowance = match self.moves_below {
             Some(_) => transactions
                 .waiting
                 .room_for_copy(message.physical_offset()),
-            // Fail while the store refuses messages: the producer's commit would be refused too, and a check used up
-            // for nothing.
+            // A normal round fails here while the store refuses messages. The producer's commit would be refused too,
+            // so the check would be wasted.
             None => transactions
                 .log
                 .writer_for_copies()
@@ -406,15 +416,15 @@ impl Round {
                 .encode(),
             ..copy_of(message, topic, QUEUE, properties.as_str().as_bytes())
         };
-        let stored = transactions.append_half_copy(room, message, copy)?;
+        let stored = transactions.append_half_copy(disk_allowance, message, copy)?;
         Ok((properties, stored))
     }
 
     /// Gives up on a transaction: moves its message to a system topic, from which an operator can resume it.
-    fn discard(&mut self, message: &MessageView, half: &Half) -> Step {
+    fn discard(&mut self, message: &MessageView, half: &Half) -> ScanControl {
         let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
         let properties = message.properties();
-        match self.copy(message, topic, &[]) {
+        match self.append_copy(message, topic, &[]) {
             Ok(_) => {
                 self.discarded += 1;
                 half::count_end(&self.transactions, message, Ending::GivenUp);
@@ -425,65 +435,66 @@ impl Round {
                     checks = half.checks,
                     "a transaction was never decided: put aside in {topic}"
                 );
-                Step::Next
+                ScanControl::Continue
             }
-            Err(error) => self.failed(error, "a half message could not be put aside"),
+            Err(error) => self.stop_with_failure(error, "a half message could not be put aside"),
         }
     }
 
     /// Copies a message to the end of the queue without a check, so that it does not block the messages after it.
-    fn requeue(&mut self, message: &MessageView) -> Step {
+    fn requeue(&mut self, message: &MessageView) -> ScanControl {
         let known =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
         let original = known.unwrap_or(message.queue_offset()).to_string();
         let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
-        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
-            Ok(_) => Step::Next,
-            Err(error) => self.failed(error, "a half message could not be kept waiting"),
+        match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
+            Ok(_) => ScanControl::Continue,
+            Err(error) => self.stop_with_failure(error, "a half message could not be kept waiting"),
         }
     }
 
     /// Requeues a message with `checks` as its check count, and records that its group has no reachable producer.
-    fn wait_for_producer(&mut self, message: &MessageView, checks: i64) -> Step {
+    fn requeue_without_producer(&mut self, message: &MessageView, checks: i64) -> ScanControl {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
-        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
+        match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok((_, stored)) => {
                 let group = message
                     .properties()
                     .get(property::PGROUP)
                     .unwrap_or_default();
                 self.unreachable.add(group, stored.queue_offset.get());
-                Step::Next
+                ScanControl::Continue
             }
-            Err(error) => self.failed(error, "a half message could not be kept waiting"),
+            Err(error) => self.stop_with_failure(error, "a half message could not be kept waiting"),
         }
     }
 
     /// Requeues a message with `checks` as its check count. `ask_producers` sends the check later.
-    fn ask(&mut self, message: &MessageView, checks: i64) -> Step {
+    fn requeue_for_check(&mut self, message: &MessageView, checks: i64) -> ScanControl {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
-        match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
+        match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok((properties, stored)) => {
                 self.pending_checks
                     .push((message.clone(), properties, stored));
-                Step::Next
+                ScanControl::Continue
             }
-            Err(error) => self.failed(error, "a half message could not be stored again"),
+            Err(error) => self.stop_with_failure(error, "a half message could not be stored again"),
         }
     }
 
     /// Records a failure and ends the scan. A move-only round is retried at once, so its failure is reported by
     /// `finish` and not logged here.
-    fn failed(&mut self, refusal: Refusal, what: &str) -> Step {
+    fn stop_with_failure(&mut self, refusal: Refusal, what: &str) -> ScanControl {
         if !refusal.is_transient() && self.moves_below.is_none() {
             tracing::error!(error = %refusal.remark, "{what}; the next round tries again");
         }
         self.failure = Some(refusal);
-        Step::End
+        ScanControl::Stop
     }
 
-    /// Sends the pending checks once their copies are durable. A producer's answer names the copy's offset, which
-    /// another half message could get if a failover truncated the copy.
+    /// Sends the pending checks once their copies are durable. A producer's answer identifies the transaction by the
+    /// copy's offset. If a failover truncated the copy, another half message could get that offset, and be committed by
+    /// mistake.
     async fn ask_producers(&mut self) {
         let pending_checks = std::mem::take(&mut self.pending_checks);
         let Some((.., last)) = pending_checks.last() else {
@@ -493,7 +504,7 @@ impl Round {
             .durability
             .wait(&self.transactions.log, last.end().get());
         if let Err(refusal) = durable.await {
-            self.failed(refusal, "the copies of half messages are not confirmed");
+            self.stop_with_failure(refusal, "the copies of half messages are not confirmed");
             return;
         }
         for (message, properties, stored) in &pending_checks {
@@ -502,7 +513,8 @@ impl Round {
         }
     }
 
-    /// Stores the progress of the round. The journal writes it after the copies that the round has made.
+    /// Commits the scan positions if they have moved and this broker is still master. They reach the commit log after
+    /// the round's copies, so a crash cannot keep the positions and lose the copies.
     fn save_progress(&self, half_before: i64, op_before: i64) {
         let Ok(_still_master) = self.transactions.log.journal.writer() else {
             return;
@@ -516,7 +528,7 @@ impl Round {
         let first_needed = self
             .ops
             .iter()
-            .find(|(_, marked)| *marked >= Some(self.next_half));
+            .find(|(_, ended_half_offset)| *ended_half_offset >= Some(self.next_half));
         let op = first_needed.map_or(self.next_op, |(op, _)| *op);
         if op != op_before {
             offsets.commit(group, name::TRANS_OP_HALF_TOPIC, QUEUE, op);
