@@ -212,7 +212,7 @@ impl Round {
             self.transactions
                 .waiting
                 .state
-                .report(Work::MovingHalfMessages, self.failure.as_ref());
+                .record_outcome(Work::MovingHalfMessages, self.failure.as_ref());
             return;
         }
         for (group, transactions) in self.unreachable.counts() {
@@ -288,7 +288,7 @@ impl Round {
             let disk_allowance = self
                 .transactions
                 .waiting
-                .room_for_copy(message.physical_offset());
+                .disk_allowance_for_copy(message.physical_offset());
             return match self.transactions.drop_half(disk_allowance, message) {
                 Ok(()) => ScanControl::Continue,
                 Err(error) => self.stop_with_failure(
@@ -403,7 +403,7 @@ impl Round {
         let disk_allowance = match self.moves_below {
             Some(_) => transactions
                 .waiting
-                .room_for_copy(message.physical_offset()),
+                .disk_allowance_for_copy(message.physical_offset()),
             // A normal round fails here while the store refuses messages. The producer's commit would be refused too,
             // so the check would be wasted.
             None => transactions

@@ -1,5 +1,8 @@
 //! Counts, by kind and topic, the messages that wait in internal queues and have yet to reach their topic: timed and
 //! delayed messages, retries, and the half messages of open transactions.
+//!
+//! The result is part of the *remains* of a broker: the messages that would be lost if it were retired now. A `Timer`
+//! here is an entry of any of these queues.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -15,9 +18,11 @@ use super::accept::max_transaction_ms;
 use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
-/// Finding a message's topic means reading its record. After this many bytes of one queue, further messages are counted
-/// without a topic. Half messages are always read, as the next transaction check does anyway, because only the record
-/// shows whether the transaction is open.
+/// Limit on the record bytes read from one queue. A message's topic is only in its record, so messages beyond the limit
+/// are counted without a topic.
+///
+/// The limit does not apply to half messages, because only the record shows whether the transaction is still open. The
+/// next transaction check reads them all anyway.
 const MAX_READ_BYTES: i64 = 16 << 20;
 
 /// Counts of waiting messages, which can be extended incrementally.
@@ -26,12 +31,13 @@ pub(crate) struct Census {
     items: BTreeMap<(RemainsKind, Option<String>), RemainingMessages>,
     /// How far each queue was counted.
     counted_to: HashMap<WaitKind, i64>,
-    /// The transactions already counted, by their first half message. Each check of a transaction makes another copy of
-    /// that message.
+    /// The transactions already counted, by the queue offset of their first half message. Each transaction check
+    /// appends another copy of that message, and these must not be counted again.
     transactions: HashSet<i64>,
 }
 
 impl Census {
+    /// Counts one message. `ends_ms` is when it stops waiting; an item keeps the latest such time.
     fn add(&mut self, kind: RemainsKind, topic: Option<String>, ends_ms: Option<i64>) {
         let item = self
             .items
@@ -68,7 +74,7 @@ impl Waiting {
                 .unwrap_or(0);
             let kind = match queue.kind {
                 WaitKind::Timers => RemainsKind::Timers,
-                WaitKind::Level(_) => RemainsKind::Delays,
+                WaitKind::DelayLevel(_) => RemainsKind::Delays,
                 WaitKind::HalfMessages => RemainsKind::Transactions,
             };
             let mut read_bytes = 0;
@@ -95,11 +101,13 @@ impl Waiting {
     }
 
     fn is_finished(&self, kind: WaitKind, timer: &Timer) -> bool {
+        // The table `timers` holds the offsets of the timers that are done.
         match kind {
             WaitKind::Timers => self.log.tables().timers.contains(timer.offset),
-            // Half messages are decided in `count_record`: the table of ended transactions also has the offset of each
-            // copy that a check has made of an open one.
-            WaitKind::HalfMessages | WaitKind::Level(_) => false,
+            // A delay level is delivered in order, so all its entries in the waiting range still wait. For a half
+            // message, the entry's offset tells nothing, because the offset of a copy is marked as ended even while its
+            // transaction is open. `count_record` checks the original's offset instead.
+            WaitKind::HalfMessages | WaitKind::DelayLevel(_) => false,
         }
     }
 

@@ -1,7 +1,10 @@
-//! Copies timed and delayed messages out of their internal queues: to their real topics when they are due, or to the
-//! end of the commit log when their log file is to be deleted. The copy names the original as its origin, so the
-//! original counts as finished exactly if the log has the copy. In this file, `level` is a delayed message's delay
-//! level, and `None` for a timed message.
+//! Copies timed messages (with their own due time) and delayed messages (with a fixed delay level) out of the internal
+//! queues in which they wait: to their real topics when they are due, or to the end of the commit log when their log
+//! file is to be deleted. Each copy carries an `Origin`, the queue position of the original. So one append both stores
+//! the copy and marks the original as finished.
+//!
+//! A `Timer` is the position and due time of a message of either kind. `level` is a delayed message's delay level, and
+//! `None` for a timed message.
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::{BLANK_LEN, MessageView};
@@ -51,8 +54,10 @@ struct PendingCopy<'t> {
 }
 
 impl Waiting {
-    /// Copies messages of a queue in one batch, and drops those that can never be delivered. Any single append may be
-    /// refused. A delay level's progress is one offset without gaps, so its messages must be passed one at a time.
+    /// Copies messages of a queue in one batch, and drops those that can never be delivered.
+    ///
+    /// Delayed messages must be passed one at a time. Within a batch, one append may fail while a later one succeeds,
+    /// and a delay level's progress is a single offset, which cannot represent that gap.
     pub(crate) fn copy_waiting(
         &self,
         queue: &WaitQueue<'_>,
@@ -60,16 +65,16 @@ impl Waiting {
         target: CopyTarget,
     ) -> Result<(), Refusal> {
         let level = match queue.kind {
-            WaitKind::Level(level) => Some(level),
+            WaitKind::DelayLevel(level) => Some(level),
             WaitKind::Timers | WaitKind::HalfMessages => None,
         };
         debug_assert!(queue.kind == WaitKind::Timers || level.is_some() && timers.len() == 1);
         let now_ms = self.clock.now_ms();
-        let mut dequeued = PropertiesBuf::new();
+        let mut delivery_properties = PropertiesBuf::new();
         if level.is_none() {
-            dequeued.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
+            delivery_properties.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
-        // Read the records before taking the lock of the journal, which records the finished messages.
+        // Read the records before locking the journal, the metadata log that tracks which messages are finished.
         let mut pending = Vec::with_capacity(timers.len());
         let mut dropped = Vec::new();
         for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
@@ -107,24 +112,26 @@ impl Waiting {
         let copies: Vec<_> = pending
             .iter()
             .map(|copy| AppendMessage {
-                // This header field is reused to name the original.
+                // A copy stores its `Origin` in this header field.
                 prepared_transaction_offset: origin(level, copy.timer).encode(),
                 ..match &copy.moved_properties {
-                    Some(moved) => self.copy_at_end(level, &copy.message.record, moved),
-                    None => self.copy_in_topic(&copy.message, &dequeued),
+                    Some(moved) => self.build_moved_copy(level, &copy.message.record, moved),
+                    None => self.build_topic_copy(&copy.message, &delivery_properties),
                 }
             })
             .collect();
-        // The newest original decides whether the batch may use the disk space reserved for freeing the oldest log
-        // file.
-        let newest = timers
+        // Only copies out of the oldest log file may use the reserved disk space. If the newest original is in that
+        // file, the whole batch is.
+        let newest_log_offset = timers
             .iter()
             .map(|timer| timer.log_offset)
             .max()
             .unwrap_or(0);
-        let outcomes =
-            self.log
-                .append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
+        let outcomes = self.log.append_copies_as(
+            self.disk_allowance_for_copy(newest_log_offset),
+            &mut writer,
+            &copies,
+        )?;
         // Drop a message that the store rejects as illegal. After any other error it keeps waiting.
         let mut failure = None;
         for (PendingCopy { timer, .. }, outcome) in pending.iter().zip(&outcomes) {
@@ -160,7 +167,7 @@ impl Waiting {
     }
 
     /// Builds the copy for the real topic. The `added` properties are omitted if they do not fit.
-    fn copy_in_topic<'m>(
+    fn build_topic_copy<'m>(
         &self,
         message: &'m WaitingRecord,
         added: &'m PropertiesBuf,
@@ -185,18 +192,19 @@ impl Waiting {
         }
     }
 
-    /// Builds the copy for the end of the log. A delayed message whose properties have no room for its due time waits
-    /// for its level's whole delay again.
-    fn copy_at_end<'m>(
+    /// Builds the copy for the end of the log. If `moved_properties` do not fit, the copy keeps the original
+    /// properties. A delayed message then has no due time, so it rejoins its level's queue and waits for the whole
+    /// delay again.
+    fn build_moved_copy<'m>(
         &self,
         level: Option<i32>,
         record: &'m MessageView,
-        moved: &'m PropertiesBuf,
+        moved_properties: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
         let original = record.properties().as_bytes();
-        let moved = moved.as_str().as_bytes();
-        if copy_fits(record, TIMER_TOPIC, moved.len(), &self.store) {
-            return copy_of(record, TIMER_TOPIC, 0, moved);
+        let moved_properties = moved_properties.as_str().as_bytes();
+        if copy_fits(record, TIMER_TOPIC, moved_properties.len(), &self.store) {
+            return copy_of(record, TIMER_TOPIC, 0, moved_properties);
         }
         match level {
             // Levels begin at 1, and their queue ids at 0.
@@ -228,13 +236,13 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     }
 }
 
-/// The properties of a message that is moved to the end of the log. A delayed message gets its due time, and so becomes
-/// a timed one. A timed message counts one more move.
+/// The properties of a message that is moved to the end of the log. A delayed message gets its due time as a property,
+/// and so becomes a timed one. For a timed message, the move counter `TIMER_ROLL_TIMES` is incremented.
 fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {
-        // Subtract 1 ms: a timed message is delivered in the millisecond after its due time, a delayed message in that
-        // millisecond.
+        // A timed message is delivered 1 ms after its `TIMER_OUT_MS`. Subtract that, so that the delivery time does not
+        // change.
         let due = (timer.due_ms - 1).to_string();
         return with_properties(properties, &[(property::TIMER_OUT_MS, &due)]);
     }

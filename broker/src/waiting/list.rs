@@ -1,5 +1,7 @@
 //! Answers the admin request that lists a topic's undelivered timed messages ("timers"), optionally only those with a
 //! given key. Results are paginated in the order of due time and offset in the internal timer queue.
+//!
+//! An offset of that queue is *finished* once its timer was delivered, recalled, or moved to a later offset.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +31,7 @@ impl Waiting {
         &self,
         header: &GetWaitingMessagesRequest<'_>,
     ) -> Result<WaitingMessageList, Refusal> {
-        // Refuse unless this broker can write the journal: only a master has the timer schedule.
+        // Only a master has the timer schedule. Taking the metadata write lock fails on any other broker.
         drop(self.log.journal.writer()?);
         let max = usize::try_from(header.max_num)
             .unwrap_or(0)
@@ -55,17 +57,23 @@ impl Waiting {
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
         let finished = &self.log.tables().timers;
-        // Reuse the matches cached by the previous page only on two conditions. They must exceed a page, since the
-        // cache may be truncated and so cannot show that the listing ends. And none on this page may be finished, since
-        // such a timer may have been moved, and now wait at another offset.
-        let fills_page = |remaining: &BTreeSet<Timer>| {
+        // The previous page has cached its remaining matches. Search again unless both of these hold:
+        //
+        // - More than a page is left. The cache may be truncated, so its end need not be the end of the listing.
+        // - No timer on this page is finished. Such a timer may have been moved, and now wait at another offset.
+        let is_cache_usable = |remaining: &BTreeSet<Timer>| {
             remaining.len() > max
                 && !remaining
                     .iter()
                     .take(max)
                     .any(|timer| finished.contains(timer.offset))
         };
-        let mut remaining = match self.timers.listings_by_key.take(&cursor).filter(fills_page) {
+        let mut remaining = match self
+            .timers
+            .listings_by_key
+            .take(&cursor)
+            .filter(is_cache_usable)
+        {
             Some(remaining) => remaining,
             None => self.find_with_key(key, &cursor)?,
         };
@@ -76,12 +84,12 @@ impl Waiting {
             after = (timer.due_ms, timer.offset);
         }
         if remaining.is_empty() {
-            return Ok(page(messages, None));
+            return Ok(build_page(messages, None));
         }
         self.timers
             .listings_by_key
             .insert(PageCursor { after, ..cursor }, remaining);
-        Ok(page(messages, Some(after)))
+        Ok(build_page(messages, Some(after)))
     }
 
     /// The topic's earliest waiting timers after the cursor that have `key` as their id or as one of their keys.
@@ -95,7 +103,7 @@ impl Waiting {
             let Some(waiting) = waiting else {
                 continue;
             };
-            let message = self.describe(&waiting);
+            let message = self.to_list_item(&waiting);
             // The key index compares only hashes, so check the key itself.
             if (message.id == key
                 || message
@@ -128,17 +136,20 @@ impl Waiting {
         let full_schedule = || self.timers.schedule.lock().clone();
         let topic = cursor.topic.clone();
         let mut messages = Vec::new();
-        let mut read = 0;
-        let last =
-            self.timers
-                .listings_by_time
-                .walk(cursor, full_schedule, queue, finished, |timer| {
-                    messages.extend(self.read_if_for_topic(queue, timer, &topic)?);
-                    read += 1;
-                    // True ends the page.
-                    Ok(messages.len() == max || read == MAX_RECORDS_READ)
-                })?;
-        Ok(page(messages, last))
+        let mut records_read = 0;
+        let last = self.timers.listings_by_time.visit_page(
+            cursor,
+            full_schedule,
+            queue,
+            finished,
+            |timer| {
+                messages.extend(self.read_if_for_topic(queue, timer, &topic)?);
+                records_read += 1;
+                // True ends the page.
+                Ok(messages.len() == max || records_read == MAX_RECORDS_READ)
+            },
+        )?;
+        Ok(build_page(messages, last))
     }
 
     /// The message of a timer, if it waits for this topic.
@@ -150,10 +161,10 @@ impl Waiting {
     ) -> Result<Option<WaitingMessage>, Refusal> {
         let waiting = queue.messages(&[timer])?.pop().flatten();
         let waiting = waiting.filter(|waiting| waiting.topic == topic);
-        Ok(waiting.map(|waiting| self.describe(&waiting)))
+        Ok(waiting.map(|waiting| self.to_list_item(&waiting)))
     }
 
-    fn describe(
+    fn to_list_item(
         &self,
         WaitingRecord {
             record,
@@ -189,7 +200,7 @@ fn sort_key(message: &WaitingMessage) -> (i64, i64) {
 }
 
 /// Builds a response. `last` is the due time and offset after which the next page begins, or `None` on the last page.
-fn page(messages: Vec<WaitingMessage>, last: Option<(i64, i64)>) -> WaitingMessageList {
+fn build_page(messages: Vec<WaitingMessage>, last: Option<(i64, i64)>) -> WaitingMessageList {
     WaitingMessageList {
         last_offset: last.map(|(_, offset)| offset),
         last_timestamp: last.map(|(due, _)| due),

@@ -1,5 +1,9 @@
-//! Caches the state of paginated listings of timed messages ("timers") between requests. Without it, each page would
-//! read all earlier timers again.
+//! Pagination for admin requests that list *timers* (messages scheduled for later delivery) by due time. The timers
+//! that a listing has yet to return are cached between its requests. Otherwise each page would read all earlier timers
+//! again.
+//!
+//! A `Schedule` yields timers in order of due time. It reads them from the timer queue (`TimerEntries`), and skips
+//! those that are no longer pending (`FinishedTimers`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +28,7 @@ pub(super) struct PageCursor {
     pub(super) after: (i64, i64),
 }
 
-/// The cached listings, newest first. `T` holds the timers that a listing has yet to return.
+/// The cached listings, newest first, each as (cursor of its next page, time of caching, remaining timers).
 #[derive(Debug, Default)]
 pub(super) struct ListingCache<T>(Mutex<VecDeque<(PageCursor, Instant, T)>>);
 
@@ -54,10 +58,10 @@ impl<T> ListingCache<T> {
 }
 
 impl ListingCache<Schedule> {
-    /// Passes the timers after `page.after` to `ends_page`, in order, until it returns true. Returns that timer's due
-    /// time and offset, or `None` if the timers run out. `full_schedule` supplies all timers if the listing is not
-    /// cached.
-    pub(super) fn walk(
+    /// Produces one page: passes the timers after `page.after` to `ends_page`, in order, until it returns true. Returns
+    /// that timer's (due time, queue offset) as the cursor of the next page, or `None` if the timers run out.
+    /// `full_schedule` supplies all timers if the listing is not cached.
+    pub(super) fn visit_page(
         &self,
         page: PageCursor,
         full_schedule: impl FnOnce() -> Schedule,
@@ -69,6 +73,7 @@ impl ListingCache<Schedule> {
         remaining.load_new(entries, finished)?;
         remaining.skip_to(page.after, entries, finished)?;
         loop {
+            // Take the next timers, whatever their due time. The call may return more than the one requested.
             let timers = remaining.take_due(i64::MAX, 1, entries, finished)?;
             if timers.is_empty() {
                 return Ok(None);
@@ -130,7 +135,7 @@ mod tests {
                 Ok(listed.len() % 100 == 0)
             };
             next = listings
-                .walk(page, || full_schedule.clone(), &queue, &finished, list)
+                .visit_page(page, || full_schedule.clone(), &queue, &finished, list)
                 .unwrap();
             assert!(queue.1.take() <= 2);
         }

@@ -1,9 +1,9 @@
 //! Messages that wait in internal queues before they reach their topic: timed messages ("timers"), messages and retries
 //! with a delay level, and the half messages of open transactions. These rules hold for all of them:
 //!
-//! * A waiting message outlives retention and the cleaning of a full disk. Master and slaves keep its log file, and the
-//!   master moves the message to the end of the log when that file is to be deleted. Disk space is reserved for that.
-//! * A message is never delivered early, whatever clock stored it.
+//! * Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
+//!   file until the master has copied the message to the end of the log. Disk space is reserved for these copies.
+//! * A message is never delivered early, even if it was stored under a different or wrong clock.
 //! * A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
 //! | module | what |
@@ -17,8 +17,8 @@
 //! | `recall`, `list`, `listings` | recall and list timers |
 //! | `census` | counts what waits |
 //!
-//! Each timer waits as a record in one internal queue, whose entries hold the due times. The journal says which are finished.
-//! `transaction` decides which half message is next.
+//! All timers are records in one internal queue, whose entries hold the due times. The journal (the metadata records in
+//! the commit log) says which timers are finished. Half messages are scheduled by the broker's `transaction` module.
 
 mod accept;
 mod census;
@@ -88,12 +88,12 @@ pub(crate) struct WaitingState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Timers,
-    Levels,
+    DelayLevels,
     MovingHalfMessages,
 }
 
 impl WaitingState {
-    /// Why messages are not delivered or not moved.
+    /// The current error, if any, that keeps waiting messages from being delivered or moved.
     pub(crate) fn problem(&self) -> Option<String> {
         self.problems
             .lock()
@@ -102,8 +102,9 @@ impl WaitingState {
             .map(|(why, _)| why.clone())
     }
 
-    /// Records the outcome of an attempt. The first of consecutive failures is logged, and their number when they end.
-    pub(crate) fn report(&self, work: Work, failure: Option<&Refusal>) {
+    /// Records the outcome of an attempt; a transient failure counts as a success. Of consecutive failures, only the
+    /// first is logged, and their count once they end.
+    pub(crate) fn record_outcome(&self, work: Work, failure: Option<&Refusal>) {
         let Some(refusal) = failure.filter(|refusal| !refusal.is_transient()) else {
             if let Some((problem, count)) = self.problems.lock().remove(&work) {
                 tracing::warn!(count, "this has ended: {problem}");
@@ -112,7 +113,7 @@ impl WaitingState {
         };
         let what = match work {
             Work::Timers => "timed messages are not delivered",
-            Work::Levels => "delayed messages and retries are not delivered",
+            Work::DelayLevels => "delayed messages and retries are not delivered",
             Work::MovingHalfMessages => "open transactions keep old log files",
         };
         let problem = format!("{what}: {}", refusal.remark);
@@ -144,9 +145,9 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let state = WaitingState::default();
             for _ in 0..50 {
-                state.report(Work::Levels, Some(&Refusal::error("full")));
+                state.record_outcome(Work::DelayLevels, Some(&Refusal::error("full")));
             }
-            state.report(Work::Levels, None);
+            state.record_outcome(Work::DelayLevels, None);
         });
         drop(output);
         let log = std::fs::read_to_string(folder.path().join("broker.log")).unwrap();

@@ -1,6 +1,8 @@
-//! Reads the internal consume queues in which messages wait before they reach their real topic: one for timed messages,
-//! one for each delay level, and one for the half messages of transactions. For the first two kinds, a queue entry's
-//! tag code holds the due time.
+//! Reads the internal consume queues in which messages wait before they reach their real topic: one for timed messages
+//! (due at any time), one for each of RocketMQ's fixed delay levels, and one for the half messages of transactions.
+//!
+//! For the first two kinds, a queue entry's tag code holds the due time instead of a tag hash. An entry of any of these
+//! queues is represented as a `Timer`: its due time, queue offset and location in the commit log.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,7 +27,7 @@ use super::schedule::{Timer, TimerEntries};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WaitKind {
     Timers,
-    Level(i32),
+    DelayLevel(i32),
     HalfMessages,
 }
 
@@ -57,7 +59,7 @@ impl<'s> WaitQueue<'s> {
             .filter(|queue| (0..u16::MAX.into()).contains(&queue.queue_id()))
             .map(move |queue| {
                 let level = queue.queue_id() + 1;
-                let kind = WaitKind::Level(level);
+                let kind = WaitKind::DelayLevel(level);
                 (level, Self { kind, store, queue })
             })
     }
@@ -74,7 +76,7 @@ impl<'s> WaitQueue<'s> {
         let Range { start, end } = self.offsets();
         let first = match self.kind {
             WaitKind::Timers => Some(tables.timers.first_waiting(start)),
-            WaitKind::Level(level) => tables.delay.offset(level),
+            WaitKind::DelayLevel(level) => tables.delay.offset(level),
             WaitKind::HalfMessages => {
                 tables
                     .offsets
@@ -99,7 +101,7 @@ impl<'s> WaitQueue<'s> {
         let entries = self.entries(offsets.clone())?;
         Ok(offsets
             .zip(entries)
-            .map(|(offset, entry)| self.timer(offset, &entry)))
+            .map(|(offset, entry)| self.timer_from_entry(offset, &entry)))
     }
 
     /// Reads the record of each timer. An item is `None` if the record is lost, or its topic was deleted.
@@ -122,8 +124,8 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Verifies a record against its queue entry. Fails if the due time came from a corrupt entry. The entry is
-    /// repaired, so the next attempt has the right time.
+    /// Verifies the record that was read for `timer` against its queue entry. If the entry was corrupt and gave `timer`
+    /// a wrong due time, repairs the entry and fails, so that the caller retries with the right time.
     fn checked_record(
         &self,
         timer: &Timer,
@@ -133,12 +135,12 @@ impl<'s> WaitQueue<'s> {
         let Some(record) = reader.checked_record(&self.queue, timer.offset, found)? else {
             return Ok(None);
         };
-        // Verify the entry if the due time does not fit the record, or is 0, which means that the record could not be
-        // read earlier.
+        // The due time is doubtful if it does not fit the record, or if it is 0 because the record could not be read
+        // earlier. `checked_entry` then verifies the entry, and repairs it if necessary.
         let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
         if self.kind != WaitKind::HalfMessages && is_doubtful {
             let entry = reader.checked_entry(&self.queue, timer.offset)?;
-            if self.timer(timer.offset, &entry)?.due_ms != timer.due_ms {
+            if self.timer_from_entry(timer.offset, &entry)?.due_ms != timer.due_ms {
                 let why = std::io::Error::other("a damaged due time has been corrected. Try again");
                 return Err(StoreError::io(self.queue.topic(), "read the queue", why));
             }
@@ -150,8 +152,9 @@ impl<'s> WaitQueue<'s> {
         self.store.reader().entries(&self.queue, offsets)
     }
 
-    fn timer(&self, offset: i64, entry: &QueueEntry) -> Result<Timer, StoreError> {
-        // A lost message is due at once, so that it is soon done and keeps no file of the log.
+    fn timer_from_entry(&self, offset: i64, entry: &QueueEntry) -> Result<Timer, StoreError> {
+        // If the record is lost, make the timer due at once. It is then soon finished, and does not hold back the
+        // deletion of log files.
         if entry.physical_end().is_none() {
             return Ok(Timer {
                 due_ms: 0,
@@ -172,8 +175,8 @@ impl<'s> WaitQueue<'s> {
         // The tag code may point into the queue's extension file, which then holds the real value.
         let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
         let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
-        // RocketMQ 4.9.8 puts the tag's 32-bit hash into a timer's entry instead of the due time. The time must then be
-        // read from the record.
+        // Normally the code is the due time. But if RocketMQ 4.9.8 built a timed message's entry, the code is the tag's
+        // 32-bit hash, and the due time is read from the record below.
         if self.kind != WaitKind::Timers || code > i32::MAX.into() {
             return Ok(code);
         }
@@ -200,7 +203,7 @@ impl TimerEntries for WaitQueue<'_> {
         offsets
             .zip(entries)
             .filter(|(offset, _)| bits >> (offset - start) & 1 == 1)
-            .map(|(offset, entry)| self.timer(offset, &entry))
+            .map(|(offset, entry)| self.timer_from_entry(offset, &entry))
             .collect()
     }
 }
@@ -215,6 +218,7 @@ pub(crate) struct WaitingRecord {
 impl WaitingRecord {
     /// Returns `None` if the record names no valid destination, or its topic was deleted.
     pub(crate) fn of(record: MessageView, store: &Store) -> Option<Self> {
+        // `added` reads a property that the broker added when it parked the message.
         let topic = added(record.properties(), property::REAL_TOPIC)?.to_owned();
         let queue_id = added(record.properties(), property::REAL_QID)?
             .parse()

@@ -1,6 +1,10 @@
-//! Recalls (cancels) a timed message before it is due. Success guarantees that the message is never delivered. A
-//! message can have several copies in the internal timer queue, from retried sends and from moves to the end of the
-//! commit log. All are found through the key index, and marked as finished in the journal.
+//! Recalls (cancels) a timed message before it is due. Success guarantees that the message is never delivered.
+//!
+//! A timed message waits as a record, a *timer*, in an internal queue. It can have several such copies: a producer may
+//! retry the send, and the broker *moves* old timers to the end of the commit log, so that old log files can be
+//! deleted. A timer is *finished* once it is delivered, moved or recalled. The journal (the broker's metadata log)
+//! records that a timer is finished, but not why. A recall finds all copies through the key index, and marks them as
+//! finished.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -63,6 +67,7 @@ impl Waiting {
             )));
         }
         let finished = &self.log.tables().timers;
+        // For each copy: (offset in the timer queue, whether it is finished).
         let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
@@ -70,10 +75,10 @@ impl Waiting {
                 .collect()
         };
         let mut previous_states = finished_states(&self.find_copies(&handle)?);
-        // Search without the journal's lock for a delivery of any copy. Then take the lock, and repeat the search if a
-        // copy has appeared or finished meanwhile, since it may have been delivered. The loop yields the lock and the
-        // queue offsets of the copies that still wait.
-        let (mut writer, waiting) = loop {
+        // Check that no copy has been delivered. That search reads the disk, so it runs without the journal's lock
+        // (`writer`). Then take the lock. If a copy has appeared or finished meanwhile, it may have been delivered, so
+        // search again.
+        let (mut writer, unfinished_offsets) = loop {
             if self.clock.now_ms() > handle.due_ms {
                 return Err(recall_refusal(
                     "timestamp invalid: the message is due already",
@@ -92,9 +97,9 @@ impl Waiting {
             let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
                 Some(Origin::Timed(origin)) => {
                     let properties = message.properties();
-                    let is_named = properties.get(property::UNIQ_KEY) == Some(&handle.id)
+                    let matches_handle = properties.get(property::UNIQ_KEY) == Some(&handle.id)
                         && stored_due_ms(properties) == Some(handle.due_ms);
-                    is_named || previous_states.iter().any(|(offset, _)| *offset == origin)
+                    matches_handle || previous_states.iter().any(|(offset, _)| *offset == origin)
                 }
                 _ => false,
             };
@@ -116,25 +121,27 @@ impl Waiting {
                 );
             }
         };
-        writer.write(waiting.iter().copied().map(Change::timer_done))?;
+        writer.write(unfinished_offsets.iter().copied().map(Change::timer_done))?;
         let end = writer.end();
         drop(writer);
         self.timers
             .recalled
-            .fetch_add(waiting.len() as u64, Ordering::Relaxed);
-        // Remove the copies from the in-memory schedule, unless it is busy. They are skipped when due in any case.
+            .fetch_add(unfinished_offsets.len() as u64, Ordering::Relaxed);
+        // Remove the copies from the in-memory schedule by reloading their blocks of the timer queue. If the schedule
+        // is locked, leave it: finished timers are skipped when they become due.
         if let (Some(queue), Some(mut schedule)) = (
             WaitQueue::timers(&self.store),
             self.timers.schedule.try_lock(),
         ) {
-            waiting
+            unfinished_offsets
                 .iter()
                 .for_each(|offset| schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, finished));
         }
         Ok((durability.for_change_ending_at(end), handle.id))
     }
 
-    /// Whether a timer has ended without reaching its topic. May wait for the disk and for the index.
+    /// Whether a timer was recalled: it is finished, but its message has not reached `topic`. May wait for the disk and
+    /// for the index.
     pub(crate) fn is_recalled(&self, timer: &MessageView, topic: &str) -> Result<bool, Refusal> {
         // Without a unique id and the key index, the timer cannot have been recalled.
         let (Some(id), Some(_)) = (timer.unique_key(), self.store.indexer()) else {
@@ -151,8 +158,8 @@ impl Waiting {
             Ok(None)
         };
         let mut offset = timer.queue_offset();
-        // Follow the timer's moves for as long as it is finished (in `timers`). If the last copy was neither moved nor
-        // delivered, it was recalled.
+        // `tables().timers` holds the finished timers. While this one is finished, follow it to its moved copy. A
+        // finished timer that was neither moved nor delivered was recalled.
         while self.log.tables().timers.contains(offset) {
             match copy_in(TIMER_TOPIC, offset)? {
                 Some(moved) if moved.queue_offset() > offset => offset = moved.queue_offset(),
@@ -172,10 +179,10 @@ impl Waiting {
         let records = self.records_by_key(TIMER_TOPIC, &handle.id)?;
         // Keep read errors, so that `collect` returns them.
         let matching = records.filter(|record| record.as_ref().map_or(true, matches_handle));
-        let mut all: Vec<_> = matching.take(MAX_COPIES).collect::<Result<_, _>>()?;
-        let is_complete = all.len() < MAX_COPIES;
+        let mut copies: Vec<_> = matching.take(MAX_COPIES).collect::<Result<_, _>>()?;
+        let is_complete = copies.len() < MAX_COPIES;
         let due = |record: &MessageView| stored_due_ms(record.properties());
-        let Some(named) = all
+        let Some(exact_match) = copies
             .iter()
             .find(|record| due(record) == Some(handle.due_ms))
             .cloned()
@@ -190,16 +197,16 @@ impl Waiting {
         };
         // Keep the records with the handle's due time, and retried sends: those have the same body and timer property,
         // but a relative delay gives them a slightly different due time.
-        all.retain(|record| {
-            let is_repeated = || {
+        copies.retain(|record| {
+            let is_retried_send = || {
                 due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= SEND_RETRY_WINDOW_MS)
                     && TimerProperty::of(record.properties())
-                        == TimerProperty::of(named.properties())
-                    && record.body() == named.body()
+                        == TimerProperty::of(exact_match.properties())
+                    && record.body() == exact_match.body()
             };
-            due(record) == Some(handle.due_ms) || is_repeated()
+            due(record) == Some(handle.due_ms) || is_retried_send()
         });
-        Ok(all)
+        Ok(copies)
     }
 
     /// All records of a topic that may have this key, the newest first. The records are read lazily.

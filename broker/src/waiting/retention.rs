@@ -1,6 +1,10 @@
 //! Protects waiting messages (timed, delayed and transactional half messages) from commit log retention. Masters and
 //! slaves retain the log from the oldest waiting message on. To free an old file, the master moves its waiting messages
 //! to the end of the log, and disk space is reserved for those copies.
+//!
+//! Waiting messages are kept in system queues (`WaitQueue`). The broker's metadata is in the commit log too, as the
+//! "journal". Before its last snapshot can be deleted, a new one must be written, so space is reserved for that as
+//! well.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -13,30 +17,35 @@ use crate::log::DiskAllowance;
 use super::Waiting;
 use super::queue::{WaitKind, WaitQueue};
 
-/// The offset from which the log is retained. A power cut or a failover may still lose the record that finished a
-/// message, so a new offset applies only once the log is durable up to where it ended when the offset was computed.
+/// The offset from which the log must be retained.
+///
+/// It advances when waiting messages are delivered or moved. But a power cut or a failover could lose the records of
+/// that, and the old messages would then be needed again. So a new value stays `pending` until everything that was in
+/// the log when it was computed is durable.
 #[derive(Debug, Default)]
 pub(super) struct RetainedLog {
     from: i64,
     /// The next value of `from`, and the end of the log when it was computed.
     pending: Option<(i64, i64)>,
-    /// Queue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
+    /// For each queue, `(queue offset, log offset)` of its first waiting message. This cache saves an idle broker from
+    /// reading the queues.
     first_waiting: HashMap<WaitKind, (i64, i64)>,
 }
 
 impl RetainedLog {
     /// The log offset of a queue's first waiting message. If it cannot be read, returns the current `from`, so that
     /// retention does not advance.
-    fn first_log_offset(&mut self, queue: &WaitQueue<'_>, first: i64) -> i64 {
+    fn first_log_offset(&mut self, queue: &WaitQueue<'_>, queue_offset: i64) -> i64 {
         if let Some(&(known, log_offset)) = self.first_waiting.get(&queue.kind)
-            && known == first
+            && known == queue_offset
         {
             return log_offset;
         }
-        let Ok(Some(log_offset)) = may_block(|| queue.log_offset(first)) else {
+        let Ok(Some(log_offset)) = may_block(|| queue.log_offset(queue_offset)) else {
             return self.from;
         };
-        self.first_waiting.insert(queue.kind, (first, log_offset));
+        self.first_waiting
+            .insert(queue.kind, (queue_offset, log_offset));
         log_offset
     }
 }
@@ -106,28 +115,31 @@ impl Waiting {
     fn update_disk_reserve(&self) {
         let reserve = &self.state.reserve;
         let file_size = self.store.log().file_size();
-        // The oldest file may hold nothing but waiting messages, and their copies are longer.
+        // In the worst case the oldest file holds only waiting messages. Their copies are larger than the originals, so
+        // reserve one and a half files.
         let move_bytes = if reserve.is_any_waiting.load(Ordering::Relaxed) {
             file_size * 3 / 2
         } else {
             0
         };
-        // With a reserve of two files or more, sends would stop before the disk is full enough to trigger the cleaner.
+        // Cap the reserve below two files. Otherwise sends would be refused before the disk is full enough to trigger
+        // the deletion of old files.
         let bytes =
             (move_bytes + reserve.snapshot_len.load(Ordering::Relaxed)).min(file_size * 7 / 4);
         internal::set_reserved_bytes(&self.store, bytes as usize);
     }
 
-    /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.
+    /// The log offset below which waiting messages must be moved, because retention at this broker or a slave wants to
+    /// delete those files. `None` if there are no such files.
     pub(crate) fn moves_below(&self) -> Option<i64> {
         self.log
             .wants_to_delete()
             .or_else(|| self.log.slave_wants_to_delete())
     }
 
-    /// Which disk space the copy of the waiting message at this log offset may use. Only messages in the oldest file
-    /// may use the reserve, which is just enough to free one file.
-    pub(crate) fn room_for_copy(&self, log_offset: i64) -> DiskAllowance {
+    /// How full the disk may be for copying the waiting message at this log offset. Any copy may exceed the disk usage
+    /// limit. Only messages in the oldest file may also use the reserve, which is just enough to free one file.
+    pub(crate) fn disk_allowance_for_copy(&self, log_offset: i64) -> DiskAllowance {
         let log = self.store.log();
         if self.log.wants_to_delete().is_some()
             && log_offset < log.next_file_start(log.min_offset()).get()

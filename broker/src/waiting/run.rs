@@ -1,6 +1,7 @@
-//! The master's thread that delivers timed messages ("timers") and messages with a delay level when they are due, and
-//! moves them out of commit log files that are to be deleted. It sleeps until the next message is due or a new one
-//! arrives.
+//! The master's delivery thread for messages that wait in internal queues: timed messages ("timers"), which have their
+//! own due time, and delayed messages, which have one queue for each fixed delay level. The thread delivers due
+//! messages, and copies waiting ones out of commit log files that are to be deleted. It sleeps until the next message
+//! is due or a new one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,8 +17,9 @@ use super::{Waiting, Work};
 const BACKOFF_MS: i64 = 100;
 /// Maximum sleep, so that the thread notices a clock change, or that the log cleaner wants to delete a file.
 const MAX_SLEEP_MS: i64 = 1_000;
-/// Due timers go before the delay levels for this long, because some may have been moved from the front of a level's
-/// queue. After that both alternate, so that a burst of timers does not hold up retries.
+/// How long a backlog of due timers has priority over the delay levels. A delayed message that is copied out of an old
+/// log file becomes a timer, and should still be delivered before the rest of its level. After this period both kinds
+/// alternate, so that a burst of timers does not hold up consumer retries, which use the levels.
 const TIMER_PRIORITY_PERIOD: Duration = Duration::from_secs(1);
 
 impl Waiting {
@@ -25,8 +27,8 @@ impl Waiting {
     pub(crate) fn deliver_delayed(&self) {
         let mut timers_busy_since = None;
         while !self.stopping.is_cancelled() {
-            // A new timer signals an arrival only if it is due before `wakes_at`. During a round, every new timer must
-            // do so.
+            // A new timer wakes this thread only if it is due before `wakes_at`. The next wake time is unknown during a
+            // round, so use the maximum: then no timer that is stored meanwhile is missed.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
             let seen_arrivals = self.delay.arrivals();
             let started_ms = self.clock.now_ms();
@@ -47,24 +49,26 @@ impl Waiting {
     }
 
     /// Processes one batch of due messages, if this broker is master. Returns the Unix time in ms of the next round.
+    /// `timers_busy_since` tracks, across rounds, since when there has been a backlog of due timers.
     pub(crate) fn deliver_round(
         &self,
         now_ms: i64,
         timers_busy_since: &mut Option<Instant>,
     ) -> i64 {
-        let latest_ms = now_ms + MAX_SLEEP_MS;
-        // Wait while the broker catches up with the cluster's catalog. If a topic was deleted meanwhile, a delivery
-        // would look like a new message of it.
+        let latest_wakeup_ms = now_ms + MAX_SLEEP_MS;
+        // The broker does not serve clients yet, because it is still fetching the cluster's topic settings from the
+        // name servers. Deliver nothing: if a topic was deleted meanwhile, a delivery would look like a new message of
+        // that topic.
         if !self.log.catch_up.serves() {
             return now_ms + BACKOFF_MS;
         }
-        // Only a master can write to the journal, the broker's metadata log.
+        // This broker is master, since only a master can write to the journal (the broker's metadata log).
         if self.log.journal.writer().is_ok() {
-            return latest_ms.min(self.serve_queues(now_ms, timers_busy_since));
+            return latest_wakeup_ms.min(self.process_queues(now_ms, timers_busy_since));
         }
         self.forget_timers();
         self.state.problems.lock().clear();
-        latest_ms
+        latest_wakeup_ms
     }
 
     /// Wakes the delivery thread, so that it notices the shutdown.
@@ -73,41 +77,49 @@ impl Waiting {
     }
 
     /// Processes one batch of each queue. Returns the Unix time in ms at which more work is due.
-    fn serve_queues(&self, now_ms: i64, timers_busy_since: &mut Option<Instant>) -> i64 {
-        let next_ms = |served: &Result<Option<i64>, Refusal>| match served {
+    fn process_queues(&self, now_ms: i64, timers_busy_since: &mut Option<Instant>) -> i64 {
+        let next_round_ms = |outcome: &Result<Option<i64>, Refusal>| match outcome {
             Ok(next_ms) => next_ms.unwrap_or(i64::MAX),
             Err(_) => now_ms + BACKOFF_MS,
         };
-        let timers = self.serve_timers(now_ms);
-        self.state.report(Work::Timers, timers.as_ref().err());
-        let timers_ms = next_ms(&timers);
+        let timers_outcome = self.serve_timers(now_ms);
+        self.state
+            .record_outcome(Work::Timers, timers_outcome.as_ref().err());
+        let next_timer_ms = next_round_ms(&timers_outcome);
         *timers_busy_since =
-            (timers_ms <= now_ms).then(|| timers_busy_since.unwrap_or_else(Instant::now));
+            (next_timer_ms <= now_ms).then(|| timers_busy_since.unwrap_or_else(Instant::now));
         if timers_busy_since.is_some_and(|since| since.elapsed() < TIMER_PRIORITY_PERIOD) {
-            return timers_ms;
+            return next_timer_ms;
         }
-        let levels: Vec<_> = WaitQueue::levels(&self.store)
+        let level_outcomes: Vec<_> = WaitQueue::levels(&self.store)
             .map(|(level, queue)| self.serve_level(level, &queue, now_ms))
             .collect();
-        let failure = levels.iter().find_map(|served| served.as_ref().err());
-        self.state.report(Work::Levels, failure);
-        // The transaction checker moves the half messages of open transactions, so wake it.
+        let failure = level_outcomes
+            .iter()
+            .find_map(|served| served.as_ref().err());
+        self.state.record_outcome(Work::DelayLevels, failure);
+        // Half messages (those of open transactions) are moved by the transaction checker. Wake it if some have to
+        // move; otherwise clear its last reported error.
         if self.half_messages_block_cleanup() {
             self.state.half_messages_block_cleanup.notify_one();
         } else {
-            self.state.report(Work::MovingHalfMessages, None);
+            self.state.record_outcome(Work::MovingHalfMessages, None);
         }
-        levels.iter().map(next_ms).fold(timers_ms, i64::min)
+        level_outcomes
+            .iter()
+            .map(next_round_ms)
+            .fold(next_timer_ms, i64::min)
     }
 
-    /// Whether a half message that the transaction checker has not passed yet is in a log file that is to be deleted.
+    /// Whether the oldest half message that still waits for the transaction checker is in a log file that is to be
+    /// deleted.
     fn half_messages_block_cleanup(&self) -> bool {
-        let (Some(below), Some(queue)) =
+        let (Some(delete_below), Some(queue)) =
             (self.moves_below(), WaitQueue::half_messages(&self.store))
         else {
             return false;
         };
         let offsets = queue.waiting_offsets(self.log.tables());
-        !offsets.is_empty() && queue.log_offset(offsets.start).ok().flatten() < Some(below)
+        !offsets.is_empty() && queue.log_offset(offsets.start).ok().flatten() < Some(delete_below)
     }
 }

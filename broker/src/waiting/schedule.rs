@@ -1,6 +1,10 @@
 //! Orders timed messages ("timers") by due time. Timers lie in one queue in arrival order, which is divided into blocks
 //! of `TIMERS_PER_BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
 //! queue when that one is due. So ten million timers take a few megabytes, however their times are spread.
+//!
+//! A timer is *finished* once it has been delivered, recalled, or copied to the end of the log; `FinishedTimers`
+//! records which are. Until then it is *waiting*. A waiting timer is *taken* when this schedule has handed it out for
+//! delivery.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -89,7 +93,9 @@ impl Schedule {
         debug_assert!(timers.iter().all(|timer| timer.block() == first.block()));
         let bytes = timers.iter().map(|timer| timer.size).sum::<i64>();
         let (first, bytes) = match self.remove(first.block()) {
-            Some((other, more)) => (first.min(other), bytes + more),
+            Some((existing_first, existing_bytes)) => {
+                (first.min(existing_first), bytes + existing_bytes)
+            }
             None => (first, bytes),
         };
         self.earliest.insert(first);
@@ -104,7 +110,7 @@ impl Schedule {
         Some((first, bytes))
     }
 
-    /// Removes a block, and returns its timers that wait and were not taken before.
+    /// Removes a block from the schedule, and reads those of its timers that are waiting and not yet taken.
     fn take_block(
         &mut self,
         block: i64,
@@ -169,7 +175,7 @@ impl Schedule {
         Ok(due)
     }
 
-    /// Forgets the timers up to this due time and offset.
+    /// Drops all timers up to and including `last`, which is `(due_ms, offset)`.
     pub(super) fn skip_to(
         &mut self,
         last: (i64, i64),
@@ -185,7 +191,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// No timer is due before this time.
+    /// A lower bound for the next due time, or `None` if the schedule is empty.
     pub(super) fn next_due_ms(&self) -> Option<i64> {
         self.earliest.first().map(|first| first.due_ms)
     }

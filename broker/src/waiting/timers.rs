@@ -1,5 +1,8 @@
-//! Drives timed messages ("timers") on a master: delivers the due ones to their topics, and moves waiting ones to the
-//! end of the commit log when their log file is to be deleted.
+//! Drives timed messages ("timers") on a master. A timer waits as a record in the commit log. When it is due, it
+//! is *delivered*: copied to its real topic. If its log file is to be deleted before then, it is *moved*: copied to the
+//! end of the log.
+//!
+//! Timers are tracked in *blocks* of `TIMERS_PER_BLOCK` consecutive offsets of their internal queue.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,8 +18,8 @@ use super::listings::ListingCache;
 use super::queue::WaitQueue;
 use super::schedule::{Schedule, Timer, TimerEntries};
 
-/// Maximum timers in one append, which `MAX_BATCH_BYTES` also limits. Sends wait during the append, and each timer may
-/// hold a buffer of the store.
+/// Maximum number of timers in one append. Kept small because sends wait during the append, and each timer may hold one
+/// of the store's read buffers.
 const MAX_BATCH_SIZE: usize = 48;
 const MAX_BATCH_BYTES: i64 = 256 << 10;
 /// Timers are moved only if more than 1/8 of the log is other data. Otherwise moving would copy much and free little.
@@ -25,11 +28,12 @@ const MIN_GAIN_DIVISOR: i64 = 8;
 /// Upper bounds of the buckets of the delivery lateness histogram.
 pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
 
-/// The in-memory state for timers, which is not in the journal.
+/// The state for timers that is only in memory. Which timers are finished is stored durably elsewhere.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     /// The waiting timers by due time. Empty on a slave.
     pub(super) schedule: Mutex<Schedule, { rank::SCHEDULE }>,
+    /// Caches for the admin requests that list waiting timers.
     pub(super) listings_by_time: ListingCache<Schedule>,
     pub(super) listings_by_key: ListingCache<BTreeSet<Timer>>,
     /// When the delivery thread wakes by itself, ms since 1970. It need not be woken for a later timer.
@@ -37,6 +41,7 @@ pub(crate) struct Timers {
     /// The number of deliveries in each lateness bucket, plus an overflow bucket.
     pub(crate) lateness_counts: [AtomicU64; LATENESS_BUCKETS_MS.len() + 1],
     pub(crate) lateness_sum_ms: AtomicU64,
+    /// The number of timers that were cancelled by a recall.
     pub(crate) recalled: AtomicU64,
 }
 
@@ -60,6 +65,7 @@ impl Waiting {
         self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
         let finished = &self.log.tables().timers;
+        // Rebuild the schedule if the store has repaired queue entries, which may have had wrong due times.
         schedule.reset_if_corrected(self.store.reader().corrected_entries());
         schedule.load_new(&queue, finished)?;
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
@@ -71,24 +77,25 @@ impl Waiting {
         // Next, move the timers that keep the oldest log file from being deleted, if that frees enough.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
-        // If deliveries fail for lack of disk space, only deleting the oldest file helps, so move timers however little
-        // that frees.
+        // Also move them, however little that frees, if the delivery has failed: the disk may be full, and then only
+        // deleting the oldest file helps.
         if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
-            let mut old = self.oldest_timers(&queue)?;
-            // If only a slave wants to delete the file, a move frees nothing on this disk. It must then free at least
-            // as much on the slave as it writes.
+            let mut to_move = self.oldest_timers(&queue)?;
+            // Always move if this broker wants to delete the file. If only a slave does, the move just adds to this
+            // disk, so require that the timers make up at most half of the log from the first of them on.
             let is_worth_moving = |first: &&Timer| {
                 self.log.wants_to_delete().is_some()
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
-            if let Some(block) = old.first().filter(is_worth_moving).map(Timer::block) {
-                // Due timers of that file whose delivery just failed are delivered rather than moved. In a batch of
-                // their own, they may use the disk space reserved for freeing the oldest file.
-                let is_refused = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
-                let mut refused: Vec<_> = old.extract_if(.., is_refused).collect();
-                refused.sort_unstable();
-                self.copy_timers(&queue, &refused, CopyTarget::Topic)?;
-                self.copy_timers(&queue, &old, CopyTarget::EndOfLog)?;
+            if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {
+                // Some of these timers may be due, their delivery having just failed. Retry the delivery instead of
+                // moving them: a batch with only timers of the oldest file may use the disk space that is reserved for
+                // freeing that file.
+                let is_overdue = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
+                let mut overdue: Vec<_> = to_move.extract_if(.., is_overdue).collect();
+                overdue.sort_unstable();
+                self.copy_timers(&queue, &overdue, CopyTarget::Topic)?;
+                self.copy_timers(&queue, &to_move, CopyTarget::EndOfLog)?;
                 schedule.refresh(block, &queue, finished);
                 return Ok(Some(i64::MIN));
             }
@@ -120,8 +127,7 @@ impl Waiting {
             .sum()
     }
 
-    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block (`TIMERS_PER_BLOCK`
-    /// consecutive queue offsets).
+    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block.
     fn oldest_timers(&self, queue: &WaitQueue<'_>) -> Result<Vec<Timer>, Refusal> {
         let Some(below) = self.moves_below() else {
             return Ok(Vec::new());
@@ -130,11 +136,11 @@ impl Waiting {
         let log = self.store.log();
         let offsets = queue.waiting_offsets(tables);
         let block = offsets.start / TIMERS_PER_BLOCK;
-        let mut old = queue.read(block, tables.timers.waiting_bits(block, &offsets))?;
-        let first = PhysicalOffset(old.first().map_or(0, |timer| timer.log_offset));
+        let mut timers = queue.read(block, tables.timers.waiting_bits(block, &offsets))?;
+        let first = PhysicalOffset(timers.first().map_or(0, |timer| timer.log_offset));
         let below = below.min(log.next_file_start(first).get());
-        old.retain(|timer| timer.log_offset < below);
-        Ok(old)
+        timers.retain(|timer| timer.log_offset < below);
+        Ok(timers)
     }
 
     /// Copies timers in batches within `MAX_BATCH_SIZE` and `MAX_BATCH_BYTES`. A larger timer forms its own batch.
