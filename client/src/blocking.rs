@@ -17,9 +17,9 @@
 //! # }
 //! ```
 //!
-//! Each client has a thread of its own, which pulls, commits and sends heartbeats while the program does something
-//! else. Calls work from any other thread. In an asynchronous task they work too, but hold up the task's thread. Hooks
-//! and callbacks run on the client's thread, so their calls of the same client return an error.
+//! Each client has a background thread, which pulls, commits and sends heartbeats. The client may be called from any
+//! other thread, including from an asynchronous task, whose thread it then blocks. Hooks and callbacks run on the
+//! background thread; if they call the same client, the call returns an error instead of deadlocking.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, mpsc};
@@ -36,17 +36,18 @@ use crate::{
 
 /// A tokio runtime on a dedicated thread. Both end when this is dropped.
 #[derive(Debug)]
-struct Background {
+struct BackgroundRuntime {
     runtime: tokio::runtime::Handle,
     thread: ThreadId,
     _stop: oneshot::Sender<()>,
 }
 
-impl Background {
+impl BackgroundRuntime {
     fn start() -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (handle_sender, runtime) = mpsc::channel();
-        // Made and dropped on the new thread: tokio panics if a runtime is dropped in a task of another one.
+        // The runtime is created and dropped on the new thread, because tokio panics if a runtime is dropped inside
+        // another runtime's task.
         let serve = move || match tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -86,8 +87,9 @@ impl Background {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// Runs a shutdown and waits for it. On the client's own thread, which must not block, the future is dropped
-    /// instead, and the handle that it owns shuts down in the background.
+    /// Runs a shutdown and waits for it. When called on the background thread, which must not block, it only drops the
+    /// future. The asynchronous client, producer or consumer then shuts down in the background once its handles are
+    /// dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }
@@ -96,7 +98,7 @@ impl Background {
 #[derive(Debug)]
 struct Shared {
     client: crate::Client,
-    background: Background,
+    background: BackgroundRuntime,
 }
 
 impl Drop for Shared {
@@ -119,7 +121,7 @@ impl Client {
 
     /// A client with these settings.
     pub fn new(settings: ClientBuilder) -> Result<Self> {
-        let background = Background::start()?;
+        let background = BackgroundRuntime::start()?;
         let client = background.run(settings.build())?;
         Ok(Self(Arc::new(Shared { client, background })))
     }
@@ -132,26 +134,26 @@ impl Client {
             .run(async move { client.create_topic(&topic).await })
     }
 
-    /// A producer of `group`, with the settings that `set` returns.
+    /// Creates a producer of `group`. `configure` adjusts its settings.
     pub fn producer(
         &self,
         group: impl Into<String>,
-        set: impl FnOnce(ProducerBuilder) -> ProducerBuilder,
+        configure: impl FnOnce(ProducerBuilder) -> ProducerBuilder,
     ) -> Result<Producer> {
-        let settings = set(self.0.client.producer(group));
+        let settings = configure(self.0.client.producer(group));
         Ok(Producer {
             producer: self.0.background.run(settings.build())?,
             shared: self.0.clone(),
         })
     }
 
-    /// A consumer of `group`, with the subscriptions and settings that `set` returns.
+    /// Starts a consumer of `group`. `configure` adds its subscriptions and settings.
     pub fn consumer(
         &self,
         group: impl Into<String>,
-        set: impl FnOnce(PullConsumerBuilder) -> PullConsumerBuilder,
+        configure: impl FnOnce(PullConsumerBuilder) -> PullConsumerBuilder,
     ) -> Result<Consumer> {
-        let settings = set(self.0.client.pull_consumer(group));
+        let settings = configure(self.0.client.pull_consumer(group));
         Ok(Consumer {
             consumer: self.0.background.run(settings.start())?,
             shared: self.0.clone(),
@@ -230,7 +232,8 @@ impl Consumer {
         })
     }
 
-    /// As [`shutdown`](Self::shutdown), but returns a [lost commit](Error::CommitLost).
+    /// Like [`shutdown`](Self::shutdown), but fails with [`Error::CommitLost`] if acknowledged messages could not be
+    /// committed.
     pub fn stop(&self) -> Result<()> {
         let consumer = self.consumer.clone();
         self.shared

@@ -23,7 +23,8 @@ use crate::requests::BrokerRequests;
 use crate::settings::Settings;
 use crate::time_limits;
 
-/// Half of `max_silence` is the pause between TCP keepalive probes, which Linux limits to 32,767 s.
+/// The upper limit of `ClientBuilder::max_silence`. TCP keepalive probes are sent at half that setting, and Linux
+/// limits their interval to 32,767 s.
 const MAX_SILENCE: Duration = Duration::from_secs(18 * 3600);
 
 /// Builder of a [`Client`]. Time limits and periods must be at least 1 ms, and `Duration::MAX` means never.
@@ -67,7 +68,8 @@ pub fn builder_inside_server() -> ClientBuilder {
 impl ClientBuilder {
     /// Name servers, `host:port` joined by `;`. The default is the environment variable `NAMESRV_ADDR`.
     ///
-    /// The address of a gateway (the proxy's port, 8081) will do too. The client then dials no other address.
+    /// The address of a mini-MQ proxy (port 8081) also works. The proxy then acts as a gateway that relays all
+    /// requests, and the client connects to no other address.
     pub fn name_servers(mut self, addrs: impl Into<String>) -> Self {
         self.name_servers = Some(addrs.into());
         self
@@ -80,10 +82,10 @@ impl ClientBuilder {
         self
     }
 
-    /// The second part of the client id. The default consists of the process id and a random number, so that it is
-    /// unique even between containers. Two running clients must never have the same one.
+    /// The instance name in the client id, `ip@instance`. The default consists of the process id and a random number,
+    /// so that it is unique even between containers. Two running clients must never have the same name.
     ///
-    /// It also names the offset file of a consumer that broadcasts, so keep it over restarts.
+    /// A broadcasting consumer's offset file is named after it, so such a consumer needs the same name after a restart.
     pub fn instance(mut self, name: impl Into<String>) -> Self {
         self.settings.instance = Some(name.into());
         self
@@ -95,7 +97,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The user or account that signs every request. A cluster of mini-MQ nodes also requires [`tls_ca`](Self::tls_ca).
+    /// The user or account that signs every request. A cluster that was started with `minimq node` also requires
+    /// [`tls_ca`](Self::tls_ca).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -194,15 +197,15 @@ impl ClientBuilder {
 
     /// Limit of a compressed body after decompression: 64 MiB by default.
     pub fn max_plain_body(mut self, bytes: usize) -> Self {
-        // No allocation is larger, and decoders add 1 to the limit.
+        // Decoders add 1 to the limit, so `usize::MAX` would overflow. No allocation can exceed `isize::MAX` anyway.
         self.settings.max_plain_body = bytes.min(isize::MAX.unsigned_abs());
         self
     }
 
-    /// Creates the client. Connects to no server yet, except to the endpoint for name servers. Must be called inside
-    /// a tokio runtime.
+    /// Creates the client. Fetches the URL of `name_server_endpoint`, if set, but connects to no other server yet. Must
+    /// be called inside a tokio runtime.
     pub async fn build(mut self) -> Result<Client> {
-        self.check_times()?;
+        self.validate_durations()?;
         let mut addrs = self.name_servers.unwrap_or_default();
         if addrs.trim().is_empty() {
             addrs = std::env::var("NAMESRV_ADDR").unwrap_or_default();
@@ -254,12 +257,12 @@ impl ClientBuilder {
             ip,
             remoting,
         );
-        requests.serve(&core);
+        requests.set_core(&core);
         core.start();
         Ok(Client { core })
     }
 
-    fn check_times(&mut self) -> Result<()> {
+    fn validate_durations(&mut self) -> Result<()> {
         for (setting, time) in [
             ("request_timeout", &mut self.settings.request_timeout),
             ("connect_timeout", &mut self.connect_timeout),

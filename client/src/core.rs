@@ -1,5 +1,6 @@
-//! The shared state of a [`Client`](crate::Client): requests, producers and consumers, periodic tasks and the shutdown
-//! (`MQClientInstance` of RocketMQ 4.9.8).
+//! The state that all producers and consumers of one [`Client`](crate::Client) share (`MQClientInstance` of RocketMQ
+//! 4.9.8), with its periodic tasks, its shutdown, and helpers for requests. Producers and consumers register here
+//! as *members*; the application holds *handles* to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,7 +48,7 @@ pub(crate) trait ConsumerMember: Send + Sync {
     /// The topics whose routes the consumer needs.
     fn topics(&self) -> Vec<String>;
     /// Triggers a rebalance. Called when the group's members or a route have changed.
-    fn wake(&self);
+    fn request_rebalance(&self);
     /// The filters to upload to filter servers.
     fn uploads(&self) -> Vec<FilterUpload>;
     /// Makes the consumer continue at these offsets.
@@ -60,7 +61,8 @@ pub(crate) trait ConsumerMember: Send + Sync {
     fn offsets(&self, topic: &str) -> BTreeMap<MessageQueue, i64>;
     /// The state of the consumer, for tools.
     fn running_info(&self) -> ConsumerRunningInfo;
-    /// Calls the handler once with a message that does not belong to a queue. `None` if the consumer has no handler.
+    /// Calls the application's handler once with a message supplied by an admin tool, outside normal consumption.
+    /// `None` if the consumer has no handler.
     fn consume_directly(
         &self,
         message: MessageView,
@@ -93,17 +95,17 @@ pub(crate) struct Core {
     pub(crate) consumers: DashMap<String, Arc<dyn ConsumerMember>>,
     /// Requests that wait for a reply, by correlation id.
     pub(crate) replies: DashMap<String, oneshot::Sender<Result<Delivery>>>,
-    /// The masters that have made a change while no slave was in sync.
+    /// The addresses of the masters for which `call` has already warned that no slave is in sync.
     pub(crate) masters_without_slave: DashMap<String, ()>,
     pub(crate) unique_keys: UniqueKeyGenerator,
-    /// Runs the clean-up after handles that were dropped.
+    /// The runtime on which cleanup tasks are spawned when the application drops a producer or consumer.
     pub(crate) runtime: tokio::runtime::Handle,
     cleanup_tasks: TaskTracker,
     /// By broker address: the id of the connection on which the broker confirmed that it supports timed messages.
     pub(crate) timer_support: DashMap<String, u64>,
-    /// Serialises the heartbeats to each broker.
+    /// Ensures that only one heartbeat to each broker is in flight.
     pub(crate) heartbeats: StateUpdates,
-    /// Serialises the WebAssembly filter uploads to each filter server.
+    /// Ensures that only one WebAssembly filter upload to each filter server is in flight.
     pub(crate) uploads: StateUpdates,
     pub(crate) heartbeat_requested: Arc<Notify>,
     /// For tasks that must not keep the client alive.
@@ -208,7 +210,7 @@ impl Core {
     pub(crate) fn route_changed(&self) {
         self.request_heartbeat();
         for consumer in &self.consumers {
-            consumer.wake();
+            consumer.request_rebalance();
         }
     }
 
@@ -227,7 +229,7 @@ impl Core {
         topics.into_iter().collect()
     }
 
-    /// Finishes the work of a handle that was dropped. A shutdown of the client waits for that.
+    /// Runs the cleanup of a dropped producer or consumer in the background. The client's shutdown waits for it.
     pub(crate) fn spawn_cleanup(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.cleanup_tasks.spawn_on(work, &self.runtime);
     }
@@ -235,11 +237,11 @@ impl Core {
     /// Shuts the client down in a task of its own, and waits for that.
     pub(crate) async fn shutdown(&self) {
         if let Some(core) = self.weak.upgrade()
-            && let Some(running) = self.shutdown.begin()
+            && let Some(shutdown_guard) = self.shutdown.begin()
         {
             self.runtime.spawn(async move {
                 core.stop_all().await;
-                drop(running);
+                drop(shutdown_guard);
             });
         }
         self.shutdown.wait_until_ended().await;
@@ -264,7 +266,8 @@ impl Core {
                 .map(|member| member.value().clone())
                 .collect();
             join_all(producers.into_iter().map(|member| member.stop())).await;
-            // Also wait for producers that were dropped meanwhile: they have left the table, but may still be flushing.
+            // Also wait for producers that were dropped meanwhile: they have left `self.producers`, but may still be
+            // flushing.
             self.cleanup_tasks.wait().await;
         }
         self.replies.clear();

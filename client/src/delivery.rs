@@ -1,4 +1,5 @@
-//! [`Delivery`]: a received message.
+//! [`Delivery`]: a message that the client has received, with its decompressed body, its position in the queue, and the
+//! record of failed attempts to handle it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub struct Delivery {
     shared: Arc<DeliveryInner>,
     /// How often the message has failed without being sent back to the broker.
     pub(crate) local_retries: i32,
+    /// The latest error text of those failures.
     local_error: Option<Arc<str>>,
 }
 
@@ -31,6 +33,7 @@ struct DeliveryInner {
     queue: Arc<MessageQueue>,
     min_offset: i64,
     max_offset: i64,
+    /// The error text that the application's handler has reported for this message.
     failure: HandlerFailure,
     /// `None` if the message was not fetched by a consumer.
     recipient: Option<Arc<Recipient>>,
@@ -53,7 +56,8 @@ impl Recipient {
 }
 
 impl Delivery {
-    /// Reads a record. `queue` is the queue from which it was pulled, if it was pulled.
+    /// Builds a delivery from a stored record. If the record was pulled, `queue` is its queue, and the offsets are that
+    /// queue's bounds at the time.
     pub(crate) fn new(
         settings: &Settings,
         view: MessageView,
@@ -217,8 +221,9 @@ impl Delivery {
             .saturating_add(self.local_retries)
     }
 
-    /// In a retry or a dead letter: the text of the last error of a handler, up to 1 KiB. Brokers of RocketMQ do not keep it,
-    /// and a group that receives single messages has it only in dead letters.
+    /// In a retry or a dead letter: the text of the handler's last error, up to 1 KiB. Apache RocketMQ's brokers do not
+    /// store this text. In a group that acknowledges messages individually (POP consumption), only dead letters have
+    /// it.
     pub fn last_error(&self) -> Option<&str> {
         (self.local_error.as_deref()).or_else(|| self.property(name::LAST_ERROR))
     }

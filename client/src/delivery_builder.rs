@@ -21,7 +21,8 @@ use crate::settings::Settings;
 const BROKER_NAME: &str = "broker-a";
 const HOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// Shared by all builders, so that a handler which skips known ids can tell their deliveries apart.
+/// Generates the default message ids. All builders share it, so that ids are unique and a deduplicating handler can be
+/// tested.
 static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     let salt = random::bits() as u32;
     UniqueKeyGenerator::new(HOST.ip(), std::process::id(), salt, TimeZone::UTC)
@@ -169,7 +170,7 @@ impl DeliveryBuilder {
             queue_id: self.queue.queue_id,
             flag: self.message.flag,
             queue_offset: self.queue_offset,
-            // Gives each message of a queue its own offset id.
+            // A message's offset id is derived from this field, so it must differ between the messages of a queue.
             physical_offset: self.queue_offset,
             sys_flag: 0,
             born_timestamp: self.born_ms,

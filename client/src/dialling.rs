@@ -35,6 +35,7 @@ pub(crate) struct Dialler {
 impl Opener for Dialler {
     fn open<'a>(&'a self, addr: &'a str, mut attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult> {
         Box::pin(async move {
+            // A configured address (a name server or the gateway itself) needs neither a relay nor a fingerprint check.
             if self.name_servers.list().contains(&addr.into()) {
                 attempt.dial(addr).await
             } else if self.name_servers.behind_gateway().is_some() {
@@ -54,8 +55,8 @@ impl Dialler {
     /// Tries each gateway, beginning with the preferred one.
     async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let mut failures = Vec::new();
-        for gateway in self.name_servers.chosen_first() {
-            match select_server(&gateway, addr, &mut attempt).await {
+        for gateway in self.name_servers.preferred_first() {
+            match open_relayed_connection(&gateway, addr, &mut attempt).await {
                 Ok(connection) => return Ok(connection),
                 Err(reason) => failures.push(format!("through the gateway {gateway}: {reason}")),
             }
@@ -63,7 +64,8 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    /// Dials a server. Verifies its fingerprint if one is known, or that of its broker if it is a filter server.
+    /// Dials a server, and verifies its fingerprint if one is known. For a filter server (a process that filters
+    /// messages for one broker), verifies that broker's fingerprint.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
@@ -73,8 +75,9 @@ impl Dialler {
                 return Err(self.wrong_broker_error(addr));
             }
         } else if let Some(broker) = fingerprints.broker_of(addr)
-            // A filter server has no fingerprint, but runs beside its broker, so verify that broker instead. An
-            // existing connection to it is already verified, and only a definite mismatch fails.
+            // `addr` is a filter server. It has no fingerprint, but runs beside its broker, so the broker is probed
+            // instead. An existing connection to the broker was verified when it opened, so it needs no probe. If the
+            // probe fails without an answer, the filter server is accepted.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
             && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await
@@ -96,12 +99,13 @@ impl Dialler {
         let fingerprint = answer.ext.get(FINGERPRINT_FIELD);
         let expected = self.name_servers.fingerprints.expected_at(addr);
         Ok(fingerprint == expected.as_deref()
-            || self.is_registered(addr, fingerprint, remoting).await)
+            || self.recheck_fingerprint(addr, fingerprint, remoting).await)
     }
 
-    /// Whether any name server now accepts this fingerprint for `addr`; if so, updates the cache. The broker may have
-    /// been restored, moved or downgraded since the last route, and not every name server may know that yet.
-    async fn is_registered(
+    /// Asks all name servers again after a mismatch, because the cached fingerprint may be stale: the broker may have
+    /// been restored, moved or downgraded. If any of them confirms `fingerprint` for `addr`, updates the cache and
+    /// returns true.
+    async fn recheck_fingerprint(
         &self,
         addr: &str,
         fingerprint: Option<&str>,
@@ -115,7 +119,7 @@ impl Dialler {
         }
         while let Some(answer) = answers.next().await {
             if let Ok(answer) = answer
-                && confirms(&answer, addr, fingerprint)
+                && listing_confirms_broker(&answer, addr, fingerprint)
             {
                 self.name_servers.fingerprints.forget(addr);
                 self.name_servers.fingerprints.record(&answer);
@@ -136,7 +140,11 @@ impl Dialler {
 }
 
 /// Dials a gateway, and asks it to relay the connection to the server at `addr`.
-async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> OpenResult {
+async fn open_relayed_connection(
+    gateway: &str,
+    addr: &str,
+    attempt: &mut Attempt<'_>,
+) -> OpenResult {
     let connection = attempt.dial(gateway).await?;
     let selection = Command::request(request::SELECT_SERVER).with_ext(SERVER_FIELD, addr);
     match connection.call(selection).await {
@@ -146,11 +154,12 @@ async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> 
     }
 }
 
-/// Whether a name server's cluster listing has `addr`, either with this fingerprint or without any.
-fn confirms(clusters: &Command, addr: &str, fingerprint: Option<&str>) -> bool {
-    match fingerprints_in(clusters).find(|(listed, _)| *listed == addr) {
+/// Whether a name server's cluster listing has a broker at `addr` that registered either this fingerprint or no
+/// fingerprint.
+fn listing_confirms_broker(listing: &Command, addr: &str, fingerprint: Option<&str>) -> bool {
+    match fingerprints_in(listing).find(|(listed, _)| *listed == addr) {
         Some((_, registered)) => fingerprint == Some(registered),
-        None => ClusterInfo::from_json(&clusters.body).is_ok_and(|info| has_broker_at(&info, addr)),
+        None => ClusterInfo::from_json(&listing.body).is_ok_and(|info| has_broker_at(&info, addr)),
     }
 }
 

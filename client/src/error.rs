@@ -10,11 +10,10 @@ use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_remoting::{CallError, SendError, TlsError};
 
-/// Separates the broker's text from the refusal kind that is appended to the remark of [`Error::Refused`]. A new field
-/// in that variant would be a breaking change.
+/// The remark of [`Error::Refused`] may end with ` [refusal: KIND]`, which `refusal_kind` parses. The kind is kept in
+/// the text because a new field in that variant would be a breaking change.
 const REFUSAL_KIND_PREFIX: &str = " [refusal: ";
-/// Substrings of the remarks with which mini-MQ 0.1.1, which sends no refusal kind, reports that another broker is
-/// master.
+/// Brokers of mini-MQ 0.1.1 send no refusal kind. These substrings of their remarks identify `RefusalKind::NotMaster`.
 const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
     "master in the place of this one",
     "its master takes the messages",
@@ -30,7 +29,7 @@ pub enum Error {
     /// No name server was given, neither to the builder nor in `NAMESRV_ADDR`.
     #[error("no name server address: give one to the builder or set NAMESRV_ADDR")]
     NoNameServer,
-    /// The body of a message is not what [`Delivery::json`](crate::Delivery::json) was asked for.
+    /// [`Delivery::json`](crate::Delivery::json) cannot deserialize the body as the requested type.
     #[error("{reason}")]
     Undecodable {
         /// The type, and where the body differs from it.
@@ -59,7 +58,8 @@ pub enum Error {
         /// What the name server said.
         remark: String,
     },
-    /// The group is unknown to the name servers. No member has ever connected, so it has no retry topic.
+    /// The group is unknown to the name servers. They know a group only by its retry topic, which is created when its
+    /// first member connects.
     #[error(
         "no name server knows group {group}: no member of it has ever connected, or it has another name (there is no topic {})",
         minimq_protocol::name::retry_topic(.group)
@@ -82,8 +82,8 @@ pub enum Error {
         /// The broker's name.
         broker_name: String,
     },
-    /// This consumer's receipt for a message is no longer valid, for example after a redelivery, so the call had no
-    /// effect on the message.
+    /// A message could not be acknowledged or changed, because this delivery of it is no longer current, for example
+    /// after a redelivery.
     #[error("{reason}")]
     StaleReceipt {
         /// What the broker said.
@@ -103,13 +103,13 @@ pub enum Error {
         /// The broker's name.
         broker_name: String,
     },
-    /// No broker has this deployed filter.
+    /// No server-side filter of this name or version has been deployed to any broker.
     #[error("no filter {filter} is deployed")]
     FilterNotFound {
         /// `NAME` or `NAME@VERSION`.
         filter: String,
     },
-    /// A version of a deployed filter cannot be deleted.
+    /// A version of a server-side filter cannot be deleted, because a group uses it.
     #[error(
         "{filter} is in use by group {group} for topic {topic}: detach it, or attach another version"
     )]
@@ -287,7 +287,8 @@ pub enum Error {
         /// Why the call did not finish.
         source: Box<Error>,
     },
-    /// A commit or rollback could not be sent. The transaction stays open until the checker decides it, so do not repeat it.
+    /// A commit or rollback could not be sent. The transaction stays open until the producer's `transaction_checker`
+    /// decides it, so do not send the message again.
     #[error(
         "the end of the transaction was not sent, so the broker will ask the checker: {source}"
     )]
@@ -365,8 +366,9 @@ impl Error {
         }
     }
 
-    /// Whether certainly no server has received the call's message or change. Then the call can be repeated without creating
-    /// duplicates. Lookups do not count. `false` means that the call may or may not have taken effect.
+    /// Returns true if it is certain that no server has received the call's message or change, so that repeating the
+    /// call cannot create a duplicate. Read-only requests, such as route lookups, may have been sent. `false` means
+    /// that the call may or may not have taken effect.
     pub fn never_sent(&self) -> bool {
         match self {
             Error::Call(error) => error.never_sent(),
@@ -379,7 +381,7 @@ impl Error {
             | Error::TransactionLeftOpen { .. } => false,
             // The offsets of other queues may have been stored.
             Error::CommitLost { .. } | Error::NotOwner { .. } => false,
-            // A shutdown also ends the calls that wait for a reply or for their batch.
+            // A shutdown also fails calls whose request was already sent.
             Error::Closed => false,
             _ => true,
         }

@@ -19,13 +19,14 @@ pub enum ErrorKind {
     InvalidData,
     /// A topic, group, filter or key does not exist.
     NotFound,
-    /// A server or queue cannot be reached or does not serve at present, for example because its `perm` is closed.
+    /// A server or queue cannot be reached or does not serve at present, for example because its `perm` setting forbids
+    /// reading or writing.
     Unavailable,
     /// A server is busy, or a quota or limit is reached.
     Overloaded,
     /// A time limit has passed.
     Timeout,
-    /// Somebody else has the queue, message, group or filter.
+    /// The queue, message, group or filter is held or used by another client.
     Conflict,
     /// The client, producer or consumer has been shut down.
     Closed,
@@ -89,8 +90,8 @@ impl Error {
     }
 }
 
-/// Classifies a refusal by access control, or returns `None` for any other. The same result codes are used for
-/// transient failures, so the remark has to be inspected.
+/// Classifies a refusal by access control, or returns `None` for any other refusal. Brokers use the same result codes
+/// for transient failures, so the error text (`remark`) has to be inspected.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
     let names_exception = has_any(&[

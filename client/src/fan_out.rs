@@ -1,5 +1,6 @@
 //! Sends requests such as heartbeats to many servers in parallel, so that a hung server delays neither the other
 //! servers nor the caller.
+//! `StateUpdates` also keeps the requests to each server in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use crate::error::{Error, Result};
 /// How long a caller waits for the other servers after one has answered.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The result of a background request, which runs whether or not this is awaited. [`Error::Closed`] if the request was
-/// no longer needed.
+/// The result of a background request, which runs whether or not this is awaited. The result is [`Error::Closed`] if
+/// the request was abandoned, for example because the client stopped.
 pub(crate) type PendingRequest = Shared<BoxFuture<'static, Result<()>>>;
 
-/// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` while it waits,
-/// as that would keep the client alive.
+/// Runs a request in its own task, which ends with the client. `request` must not hold an `Arc<Core>` (the client's
+/// shared state) while it waits, as that would keep the client alive.
 pub(crate) fn spawn(
     core: &Core,
     request: impl Future<Output = Result<()>> + Send + 'static,
@@ -41,7 +42,8 @@ pub(crate) fn check_accepted(addr: &str, answer: Result<Command, CallError>) -> 
     expect_success(addr, answer?).map(drop)
 }
 
-/// Waits for all requests, but at most for `timeout`, and for [`GRACE`] after the first answer.
+/// Waits until all requests have ended, `timeout` has passed, or [`GRACE`] has passed since the first answer, whichever
+/// comes first. A refusal counts as an answer.
 pub(crate) async fn wait(requests: Vec<PendingRequest>, timeout: Duration) {
     let mut requests = FuturesUnordered::from_iter(requests);
     let mut deadline = Instant::now() + timeout;
@@ -69,8 +71,8 @@ impl StateUpdates {
         self.0.entry(addr.to_owned()).or_default().clone()
     }
 
-    /// Runs `update` after the one in flight. If an update is already waiting, returns that instead: it has not read
-    /// the state yet, so it covers both.
+    /// Runs `update` once the update in flight has ended. If another update is already waiting, drops `update` and
+    /// returns the waiting one, which has not read the client's state yet and so will send the latest.
     pub(crate) fn start(
         &self,
         core: &Core,

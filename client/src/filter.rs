@@ -68,8 +68,9 @@ impl Filter {
     /// | missing properties | `IS [NOT] NULL` |
     /// | conditions | `AND`, `OR`, `NOT (…)` |
     ///
-    /// Letter case counts in names and texts, not in operators. `CONTAINS`, `STARTSWITH` and `ENDSWITH` are those of RocketMQ 5.x: if
-    /// the property is missing or the text in quotes is empty, both `a CONTAINS 'x'` and `a NOT CONTAINS 'x'` are false.
+    /// Property names and texts are case-sensitive, operators are not. `CONTAINS`, `STARTSWITH` and `ENDSWITH` behave
+    /// as in RocketMQ 5.x: if the property is missing or the text in quotes is empty, both `a CONTAINS 'x'` and
+    /// `a NOT CONTAINS 'x'` are false.
     ///
     /// ```
     /// # use minimq_client::Filter;
@@ -105,8 +106,8 @@ impl Filter {
         Ok(Self::wasm(module))
     }
 
-    /// Sets the class name of a WebAssembly filter, which the module can read. The default name is made from its
-    /// content.
+    /// Sets the name of a WebAssembly filter (its "class name" in RocketMQ's protocol), which the module can read. The
+    /// default is derived from the module's checksum and length.
     pub fn named(mut self, class_name: impl Into<String>) -> Self {
         if let Kind::Wasm { name, .. } = &mut self.kind {
             *name = class_name.into();
@@ -203,7 +204,7 @@ impl Subscription {
         self.tags.matches(tag)
     }
 
-    pub(crate) fn data(&self) -> SubscriptionData {
+    pub(crate) fn to_subscription_data(&self) -> SubscriptionData {
         SubscriptionData {
             class_filter_mode: self.is_class_filter(),
             code_set: self.tags.codes.clone(),
@@ -215,7 +216,8 @@ impl Subscription {
         }
     }
 
-    pub(crate) fn upload(&self, group: &str) -> Option<FilterUpload> {
+    /// What has to be uploaded to filter servers. `None` unless the filter is WebAssembly.
+    pub(crate) fn filter_upload(&self, group: &str) -> Option<FilterUpload> {
         match &self.filter.kind {
             Kind::Wasm { name, module } => Some(FilterUpload {
                 group: group.to_owned(),
@@ -266,7 +268,7 @@ mod tests {
     fn tags_are_sent_with_their_hashes() {
         let data = Subscription::new("t".into(), Filter::tags("a || b ||a"))
             .unwrap()
-            .data();
+            .to_subscription_data();
         assert_eq!(
             (data.sub_string.as_str(), data.tags_set),
             ("a || b ||a", vec!["a".into(), "b".into()])
@@ -276,7 +278,7 @@ mod tests {
         assert!(Subscription::new("t".into(), Filter::tags("||")).is_err());
         for everything in ["", "  ", "*", " * ", "*\n"] {
             let data = Subscription::new("t".into(), Filter::tags(everything));
-            let data = data.unwrap().data();
+            let data = data.unwrap().to_subscription_data();
             assert_eq!((data.sub_string.as_str(), data.tags_set.len()), ("*", 0));
         }
     }
@@ -290,7 +292,7 @@ mod tests {
         );
         assert!(sql.matches_tag(None));
         let wasm = Subscription::new("t".into(), Filter::wasm("(module)").named("a.B")).unwrap();
-        let data = wasm.data();
+        let data = wasm.to_subscription_data();
         assert!(data.class_filter_mode && data.tags_set.is_empty());
         assert_eq!(
             (data.sub_string.as_str(), data.expression_type.as_str()),
@@ -302,7 +304,7 @@ mod tests {
     #[test]
     fn an_upload_names_group_topic_class_and_checksum() {
         let wasm = Subscription::new("t".into(), Filter::wasm("(module)").named("a.B")).unwrap();
-        let request = wasm.upload("g").unwrap().request();
+        let request = wasm.filter_upload("g").unwrap().request();
         let get = |key| request.ext.get(key).unwrap();
         assert_eq!(
             (get("consumerGroup"), get("topic"), get("className")),

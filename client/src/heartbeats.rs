@@ -1,5 +1,8 @@
 //! Sends the heartbeats that register this client's producer and consumer groups at the brokers, and unregisters the
-//! groups that it leaves.
+//! groups that it leaves. `Core` is the state shared by all producers and consumers of a client.
+//!
+//! A round of heartbeats also *uploads* the consumers' WebAssembly filters to the filter servers, the processes that
+//! run those filters for the brokers.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -61,8 +64,9 @@ impl Core {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
         let heartbeat = async move {
-            // Read the groups only after connecting. `unregister` skips brokers without a connection, so a list read
-            // earlier could register a group that has since been left.
+            // Read the groups only after connecting. If the client leaves a group while this is connecting,
+            // `unregister` skips this broker, as it has no connection yet. A list read before that would register the
+            // group again.
             let connection = remoting.connect(&addr).await?;
             let data = core.upgrade().ok_or(Error::Closed)?.heartbeat_data();
             if data.producer_data_set.is_empty() && data.consumer_data_set.is_empty() {
@@ -110,7 +114,7 @@ impl Core {
     async fn unregister(&self, group: Group) {
         let mut requests = Vec::new();
         for (addr, _) in self.routes.addresses() {
-            // A broker without a connection has already removed this client.
+            // Only connected brokers need the request: a broker unregisters a client when its connection closes.
             if let Some(connection) = self.remoting.connection(&addr) {
                 requests.push(self.start_unregistering(addr, connection, group.clone()));
             }
@@ -130,18 +134,18 @@ impl Core {
         let heartbeats = self.heartbeats.for_server(&addr);
         let (core, timeout) = (self.weak.clone(), self.settings.request_timeout);
         let unregistering = async move {
-            let rejoined = || core.upgrade().filter(|core| group.is_registered(core));
-            // Wait for any heartbeat in flight: it may still list the group, and RocketMQ could process it after this
-            // request, on another thread.
+            let core_if_rejoined = || core.upgrade().filter(|core| group.is_registered(core));
+            // Wait for any heartbeat in flight, which may still list the group. A RocketMQ broker handles requests on
+            // several threads, so it could process that heartbeat after this request, and register the group again.
             let guard = heartbeats.send_lock.lock().await;
-            if rejoined().is_some() {
+            if core_if_rejoined().is_some() {
                 return Err(Error::Closed);
             }
             let call = connection.start_call(request, timeout)?;
             drop(guard);
             let answer = call.await.map(|answer| *answer);
             // If the client has rejoined the group meanwhile, this request may have removed the new registration.
-            if let Some(core) = rejoined() {
+            if let Some(core) = core_if_rejoined() {
                 core.request_heartbeat();
             }
             check_accepted(&addr, answer)
@@ -181,7 +185,8 @@ fn heartbeat_request(body: bytes::Bytes) -> Command {
     heartbeat.with_ext(ClientVersions::FIELD, VERSION)
 }
 
-/// Starts heartbeats and uploads regularly and on request. It waits for no server.
+/// The background task that starts a round of heartbeats and uploads periodically and on request, without waiting for
+/// the answers. Ends when the client is dropped.
 pub(crate) async fn send_heartbeats(core: Weak<Core>) {
     while let Some(core) = core.upgrade() {
         core.start_heartbeats();

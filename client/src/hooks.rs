@@ -1,6 +1,6 @@
-//! Hooks: code of the application that runs before and after sends and handlers, and at the end of transactions
-//! (`SendMessageHook` of RocketMQ 4.9.8). Hooks delay the message, so they must be quick. They get names with the
-//! client's namespace.
+//! Hooks: application code that runs before and after each send and each call of a consumer's handler, and at the end
+//! of transactions (`SendMessageHook` of RocketMQ 4.9.8). Hooks run inline, so they must be quick. The topic and group
+//! names that they see include the client's namespace prefix.
 
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
+    /// Classifies a message. A delayed message has a delay level, or a property that requests a delivery time.
     fn of(properties: Properties<'_>) -> Self {
         if properties.get(property::TRAN_MSG) == Some("true") {
             Self::Half
@@ -44,7 +45,7 @@ pub struct Sending<'a> {
     pub queue: &'a MessageQueue,
     /// The broker's address.
     pub broker_addr: &'a str,
-    /// The unique key. For a batch, the keys are joined by `,`.
+    /// The message's unique id. For a batch, the ids are joined by `,`.
     pub id: &'a str,
     /// The kind of message.
     pub kind: MessageKind,

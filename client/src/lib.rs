@@ -37,8 +37,8 @@
 //! |---|---|
 //! | a function called with each message; start here | [`PushConsumerBuilder::run`] |
 //! | the same in order | [`PushConsumerBuilder::run_ordered`] |
-//! | the same for long or uneven jobs, or with more members than queues | either, with [`receiving(true)`](PushConsumerBuilder::receiving) |
-//! | every message in every member | either, with [`broadcast(true)`](PushConsumerBuilder::broadcast) |
+//! | the same for long or uneven jobs, or with more consumers than queues | either, with [`receiving(true)`](PushConsumerBuilder::receiving): brokers hand out single messages, not whole queues |
+//! | every message in every consumer of the group | either, with [`broadcast(true)`](PushConsumerBuilder::broadcast) |
 //! | your own loop, with retries and dead letters | [`Receiver`] |
 //! | your own loop over whole queues, with offsets and seeking | [`PullConsumer`] |
 //! | no tokio | [`blocking`] |
@@ -50,7 +50,7 @@
 //!
 //! # Which method to take
 //!
-//! | to | take | the other way is for |
+//! | to | take | alternative, and what it is for |
 //! |---|---|---|
 //! | connect | [`Client::connect`] | [`Client::builder`]: [TLS and a user](ClientBuilder::credentials) |
 //! | create a topic | [`Client::create_topic`] | [`Admin::create_topic_in_cluster`]: other settings |
@@ -63,16 +63,17 @@
 //! # What is guaranteed
 //!
 //! * **At least once.** A group moves past a message only when your code has consumed it, or when it is a dead letter.
-//!   A message
-//!   that cannot be decompressed becomes a dead letter or stops its queue. In broadcast mode, a concurrent handler gets
-//!   each
-//!   message once, even if it fails.
-//! * **From the start.** All that is sent after `run` or `start` has returned is delivered, even to a topic that comes later.
-//! * **No duplicates from a join or a stop,** if your handlers end within the [drain time](PushConsumerBuilder::drain). A crash, a
-//!   failover or a repeated send can cause them, so make handlers idempotent.
-//! * **Order.** An ordered handler gets the messages of a queue, or of a message group if it receives, one after another. It is
-//!   cancelled before its queue goes to another member.
-//! * **One hung server** fails no send that can choose another broker, and does not stop the messages of the other brokers.
+//!   A message that cannot be decompressed becomes a dead letter or stops its queue. In broadcast mode, a concurrent
+//!   handler gets each message once, even if it fails.
+//! * **From the start.** Every message sent after `run` or `start` has returned is delivered, even if its topic is
+//!   created later.
+//! * **No duplicates when a consumer joins or stops,** if your handlers end within the
+//!   [drain time](PushConsumerBuilder::drain). A crash, a failover or a repeated send can cause duplicates, so make
+//!   handlers idempotent.
+//! * **Order.** An ordered handler gets the messages of a queue (with `receiving(true)`: of a message group) one after
+//!   another. It is cancelled before its queue goes to another consumer.
+//! * **One hung server** does not stop the messages of the other brokers, and sends that can choose another broker
+//!   still succeed.
 //!
 //! # What is safe to cancel
 //!

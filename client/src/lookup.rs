@@ -1,5 +1,5 @@
-//! Finds the routes of topics and the addresses of brokers, in the route table or at the name servers. `core`
-//! refreshes routes regularly.
+//! The methods of `Core` (a client's shared state) that find the routes of topics and the addresses of brokers, in the
+//! route cache or at the name servers. The periodic refresh of routes is in the module `core`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,8 +62,8 @@ impl Core {
         }
     }
 
-    /// Ends a lookup at the deadline of its caller, which may come before the request's own time limit.
-    pub(crate) async fn look_up_until<T>(
+    /// Runs `lookup`, but fails at `deadline`, which may come before the request's own timeout.
+    pub(crate) async fn with_lookup_deadline<T>(
         &self,
         topic: &str,
         deadline: Instant,
@@ -147,7 +147,7 @@ impl Core {
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
-                // Failures are expected for topics that brokers create on demand, and are not logged.
+                // Log a failure, except for topics that brokers create on demand, which may well not exist yet.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -169,8 +169,8 @@ impl Core {
         }
     }
 
-    /// The route for sending to a topic. If the topic does not exist, this is the route of the template from which
-    /// brokers create it.
+    /// The route for sending to a topic. If the topic does not exist, returns a provisional route, derived from the
+    /// template topic from which brokers auto-create it. `queues` is the queue count for that case.
     pub(crate) async fn route_to_send(&self, topic: &str, queues: i32) -> Result<Arc<Route>> {
         if let Some(cached) = self.routes.topics.get(topic)
             && !cached.route.writable.is_empty()

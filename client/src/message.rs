@@ -29,14 +29,14 @@ pub struct Message {
     tag: Option<String>,
     keys: String,
     /// A key that contains a space, which separates keys. Kept so that the send can report it as invalid.
-    key_with_blank: Option<Box<str>>,
+    key_with_space: Option<Box<str>>,
     pub(crate) delay_level: i32,
     no_wait: bool,
     /// Whether the producer has added the properties of its hooks and its namespace.
     pub(crate) has_producer_properties: bool,
     user_properties: Vec<(String, String)>,
     /// Properties with reserved names. Only this library sets them.
-    pub(crate) reserved: Vec<(&'static str, String)>,
+    pub(crate) reserved_properties: Vec<(&'static str, String)>,
 }
 
 impl Message {
@@ -66,8 +66,8 @@ impl Message {
         self
     }
 
-    /// Adds a key that can be used to find the message. Keys are separated by blanks, so a key with a blank is
-    /// refused when the message is sent.
+    /// Adds a key that can be used to find the message. Keys are separated by spaces, so a key with a space is refused
+    /// when the message is sent.
     ///
     /// ```
     /// # use minimq_client::Message;
@@ -76,7 +76,7 @@ impl Message {
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         let key = key.as_ref();
         if key.contains(' ') {
-            self.key_with_blank = Some(key.into());
+            self.key_with_space = Some(key.into());
         }
         if !self.keys.is_empty() {
             self.keys.push(' ');
@@ -107,8 +107,9 @@ impl Message {
         self
     }
 
-    /// Delivers the message when this time has passed since the broker got it. Brokers allow up to a year by default. The send
-    /// fails if the broker has no timers. Until then it can be [recalled](crate::Producer::recall).
+    /// Delivers the message `delay` after the broker has received it. Until then it can be
+    /// [recalled](crate::Producer::recall). Brokers allow up to a year by default. The send fails if the broker does
+    /// not support timer messages.
     ///
     /// ```
     /// # use minimq_client::Message;
@@ -129,14 +130,16 @@ impl Message {
 
     /// Sets a timer property, replacing any earlier one. `WISHES` lists the properties that request a delivery time.
     fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
-        self.reserved
+        self.reserved_properties
             .retain(|(existing, _)| !WISHES.contains(existing));
         self.set_reserved(property, ms_text(time));
         self
     }
 
     pub(crate) fn is_timed(&self) -> bool {
-        self.reserved.iter().any(|(name, _)| WISHES.contains(name))
+        self.reserved_properties
+            .iter()
+            .any(|(name, _)| WISHES.contains(name))
     }
 
     /// Whether the application has set a timer property directly, with `property`.
@@ -146,8 +149,8 @@ impl Message {
             .any(|(name, _)| WISHES.contains(&name.as_str()))
     }
 
-    /// Sets the priority, which chooses the queue: the one with this id, or the topic's last one. Groups that receive from a topic
-    /// with `message.type=PRIORITY` get higher priorities first.
+    /// Sets the priority. The message goes to the queue with this id, or to the topic's last queue if the priority is
+    /// higher. On a topic with `message.type=PRIORITY`, consumers in receive (POP) mode get higher priorities first.
     ///
     /// The send is refused if the message is also delayed, in a message group, in a transaction or in an explicit batch.
     pub fn priority(self, priority: u16) -> Self {
@@ -163,7 +166,7 @@ impl Message {
     /// Whether the message is delayed, transactional or in a message group, none of which can have a priority.
     fn excludes_priority(&self) -> bool {
         self.is_delayed()
-            || self.reserved(name::TRAN_MSG).is_some()
+            || self.reserved_property(name::TRAN_MSG).is_some()
             || self
                 .user_properties
                 .iter()
@@ -245,17 +248,21 @@ impl Message {
     }
 
     pub(crate) fn set_reserved(&mut self, name: &'static str, value: impl Into<String>) {
-        self.reserved.retain(|(existing, _)| *existing != name);
-        self.reserved.push((name, value.into()));
+        self.reserved_properties
+            .retain(|(existing, _)| *existing != name);
+        self.reserved_properties.push((name, value.into()));
     }
 
     /// Whether this library has set properties of the message.
     pub(crate) fn has_reserved(&self) -> bool {
-        !self.reserved.is_empty()
+        !self.reserved_properties.is_empty()
     }
 
-    pub(crate) fn reserved(&self, name: &str) -> Option<&str> {
-        let found = self.reserved.iter().find(|(existing, _)| *existing == name);
+    pub(crate) fn reserved_property(&self, name: &str) -> Option<&str> {
+        let found = self
+            .reserved_properties
+            .iter()
+            .find(|(existing, _)| *existing == name);
         found.map(|(_, value)| value.as_str())
     }
 
@@ -301,13 +308,13 @@ impl Message {
                 return refuse(error.to_string().into());
             }
         }
-        if let Some(key) = &self.key_with_blank {
+        if let Some(key) = &self.key_with_space {
             return refuse(
                 format!("the key \"{key}\" contains a space, which separates keys: replace the space, or add each key by itself")
                     .into(),
             );
         }
-        // The characters 1 and 2 are the separators of the encoded properties.
+        // U+0001 and U+0002 are the separators of the encoded properties.
         let tag = self.tag.as_deref().unwrap_or_default();
         if [tag, &self.keys]
             .iter()
@@ -318,7 +325,8 @@ impl Message {
         Ok(())
     }
 
-    /// Calls `visit` for each property except the unique key, in order.
+    /// Calls `visit` with the name and value of each property, in order, except for the unique key (the
+    /// client-generated message id).
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
         for (name, value) in &self.user_properties {
             visit(name, value);
@@ -332,7 +340,7 @@ impl Message {
         if self.delay_level > 0 {
             visit(name::DELAY, &self.delay_level.to_string());
         }
-        for (name, value) in &self.reserved {
+        for (name, value) in &self.reserved_properties {
             visit(name, value);
         }
         visit(name::WAIT, if self.no_wait { "false" } else { "true" });

@@ -21,10 +21,11 @@ use crate::random;
 /// How long a name server may take before the next one is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-/// The name servers known.
+/// The known name servers, and which of them is preferred.
 #[derive(Debug, Default)]
 pub(crate) struct NameServers {
     state: RwLock<State>,
+    /// The brokers' fingerprints (identifiers), as the name servers report them.
     pub(crate) fingerprints: Fingerprints,
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct NameServers {
 struct State {
     list: Vec<Arc<str>>,
     /// The index in `list` of the preferred server, which is asked first.
-    chosen: usize,
+    preferred: usize,
+    /// The cluster-internal addresses of the name servers, if the last answer came from a gateway.
     behind_gateway: Option<Vec<Arc<str>>>,
 }
 
@@ -44,14 +46,15 @@ impl NameServers {
         servers
     }
 
-    /// Replaces the list and chooses a random name server. Ignores an empty list. Returns whether the list has changed.
+    /// Replaces the list and picks the preferred server at random. Ignores an empty list. Returns whether the list has
+    /// changed.
     pub(crate) fn replace(&self, text: &str) -> bool {
         let list = parse(text);
         let mut state = self.state.write();
         if list.is_empty() || list == state.list {
             return false;
         }
-        state.chosen = random::below(list.len());
+        state.preferred = random::below(list.len());
         state.list = list;
         true
     }
@@ -61,10 +64,10 @@ impl NameServers {
     }
 
     /// The list in the order in which to try it.
-    pub(crate) fn chosen_first(&self) -> Vec<Arc<str>> {
+    pub(crate) fn preferred_first(&self) -> Vec<Arc<str>> {
         let state = self.state.read();
         let mut list = state.list.clone();
-        list.rotate_left(state.chosen);
+        list.rotate_left(state.preferred);
         list
     }
 
@@ -74,13 +77,14 @@ impl NameServers {
     }
 
     /// Records the broker fingerprints (identifiers) in an answer, and whether it came from a gateway.
-    pub(crate) fn record(&self, answer: &Command) {
+    pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
     }
 
-    /// Sends a request to the chosen name server. If that fails or is slow, asks the others too, each once. Returns the
-    /// first answer and its server's address. The request must be read-only, since several servers may get it.
+    /// Sends a request to the preferred name server. If that fails or is slow, asks the others too, each once. Returns
+    /// the address of the first server that answers, and its answer. The request must be read-only, since several
+    /// servers may get it.
     pub(crate) async fn call(
         &self,
         remoting: &Remoting,
@@ -89,7 +93,7 @@ impl NameServers {
     ) -> Result<(Arc<str>, Command)> {
         let (list, first) = {
             let state = self.state.read();
-            (state.list.clone(), state.chosen)
+            (state.list.clone(), state.preferred)
         };
         let mut unasked = (0..list.len()).map(|step| (first + step) % list.len());
         let mut gateway_failure = None;
@@ -104,7 +108,7 @@ impl NameServers {
             }
             match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
                 Ok(Some((index, Ok(answer)))) => {
-                    self.record(&answer);
+                    self.record_answer(&answer);
                     // This gateway cannot reach the name servers, but another may. Keep its answer as a last resort.
                     if answer.code == response::SERVICE_NOT_AVAILABLE
                         && answer.ext.contains(GATEWAY_FIELD)
@@ -113,7 +117,7 @@ impl NameServers {
                         continue;
                     }
                     if index != first {
-                        self.choose(&list[index]);
+                        self.set_preferred(&list[index]);
                     }
                     return Ok((list[index].clone(), answer));
                 }
@@ -134,10 +138,10 @@ impl NameServers {
         })
     }
 
-    fn choose(&self, addr: &Arc<str>) {
+    fn set_preferred(&self, addr: &Arc<str>) {
         let mut state = self.state.write();
         if let Some(index) = state.list.iter().position(|listed| listed == addr) {
-            state.chosen = index;
+            state.preferred = index;
         }
     }
 }
@@ -218,7 +222,7 @@ mod tests {
             assert_eq!((&*addr, answer.remark()), (live.as_str(), "here"));
         }
         assert_eq!(
-            servers.state.read().list[servers.state.read().chosen].as_ref(),
+            servers.state.read().list[servers.state.read().preferred].as_ref(),
             live
         );
     }

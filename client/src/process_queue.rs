@@ -1,23 +1,26 @@
 //! A consumer's buffer for one queue, which tracks messages from their pull until they are consumed (`ProcessQueue` of
-//! RocketMQ 4.9.8). A pure data structure without clocks or I/O. It never allows a commit beyond an unconsumed message.
+//! RocketMQ 4.9.8). A pure data structure without clocks or I/O.
+//!
+//! A message is *waiting* until it is taken for consumption, and *unfinished* until its consumption has ended. The
+//! committed offset never passes an unfinished message.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Limits of the unconsumed messages of a queue.
+/// Limits on a queue's unfinished messages. Pulling pauses when one is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BufferLimits {
     /// Maximum number of messages.
     pub(crate) messages: usize,
     /// Maximum total size of the bodies.
     pub(crate) bytes: usize,
-    /// Distance between the first and the last unconsumed message. `None` for ordered consumption.
+    /// Maximum offset distance between the first and the last unfinished message. `None` for ordered consumption.
     pub(crate) span: Option<i64>,
 }
 
 /// Messages of one queue by queue offset.
 #[derive(Debug)]
 pub(crate) struct ProcessQueue<M> {
-    /// To be handed out, in order.
+    /// The messages not yet taken, each with its offset, in offset order.
     waiting: VecDeque<(i64, M)>,
     /// Sizes of all messages that are not finished, by offset. They are waiting or being consumed.
     unfinished: BTreeMap<i64, usize>,
@@ -27,7 +30,7 @@ pub(crate) struct ProcessQueue<M> {
 }
 
 impl<M> ProcessQueue<M> {
-    /// Begins at an offset.
+    /// An empty buffer whose first pull is at offset `start`.
     pub(crate) fn new(start: i64) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -76,7 +79,7 @@ impl<M> ProcessQueue<M> {
     }
 
     /// The offset to commit: that of the first unfinished message, or if there is none, the offset of the next pull.
-    pub(crate) fn committable(&self) -> i64 {
+    pub(crate) fn committable_offset(&self) -> i64 {
         self.unfinished
             .keys()
             .next()
@@ -95,7 +98,7 @@ impl<M> ProcessQueue<M> {
     }
 
     /// The number of unfinished messages that were not taken.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
@@ -143,16 +146,19 @@ mod tests {
         for offset in [11, 12, 13] {
             queue.finish(offset);
         }
-        assert_eq!(queue.committable(), 10);
+        assert_eq!(queue.committable_offset(), 10);
         queue.finish(10);
-        assert_eq!((queue.committable(), queue.bytes()), (14, 0));
+        assert_eq!((queue.committable_offset(), queue.bytes()), (14, 0));
     }
 
     #[test]
     fn a_stretch_without_matches_can_be_committed() {
         let mut queue = ProcessQueue::<()>::new(0);
         queue.put([], 100);
-        assert_eq!((queue.committable(), queue.next_offset()), (100, 100));
+        assert_eq!(
+            (queue.committable_offset(), queue.next_offset()),
+            (100, 100)
+        );
     }
 
     #[test]
@@ -224,9 +230,9 @@ mod tests {
                     }
                     Step::Finish(_) | Step::PutBack(_) => {}
                 }
-                prop_assert_eq!(queue.committable(), unfinished.first().copied().unwrap_or(queue.next_offset()));
+                prop_assert_eq!(queue.committable_offset(), unfinished.first().copied().unwrap_or(queue.next_offset()));
                 prop_assert_eq!(queue.len(), unfinished.len());
-                prop_assert_eq!(queue.waiting() + out.len(), unfinished.len());
+                prop_assert_eq!(queue.waiting_count() + out.len(), unfinished.len());
                 prop_assert_eq!(queue.bytes(), unfinished.len() * 7);
             }
         }
@@ -268,7 +274,7 @@ mod tests {
             }
             // In rare cases the random choices were not sufficient. Then alternate between the two steps.
             while done < offsets.len() {
-                let before = (queue.next_offset(), queue.waiting(), out.len(), done);
+                let before = (queue.next_offset(), queue.waiting_count(), out.len(), done);
                 if !queue.is_full(&limits) && queue.next_offset() < end {
                     let next: Vec<i64> = offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
                     let upto = next.last().map_or(end, |last| last + 1);
@@ -279,7 +285,7 @@ mod tests {
                     queue.finish(one);
                     done += 1;
                 }
-                prop_assert_ne!(before, (queue.next_offset(), queue.waiting(), out.len(), done), "it is stuck");
+                prop_assert_ne!(before, (queue.next_offset(), queue.waiting_count(), out.len(), done), "it is stuck");
             }
             prop_assert_eq!((queue.len(), queue.bytes()), (0, 0));
         }
@@ -293,8 +299,8 @@ mod tests {
             let mut ended = Vec::new();
             for again in fails.into_iter().chain(std::iter::repeat_n(false, 30)) {
                 let Some((offset, message)) = queue.take(1).pop() else { break };
-                prop_assert_eq!(queue.len() - queue.waiting(), 1);
-                prop_assert_eq!(queue.committable(), offset);
+                prop_assert_eq!(queue.len() - queue.waiting_count(), 1);
+                prop_assert_eq!(queue.committable_offset(), offset);
                 match again {
                     true => queue.put_back(vec![(offset, message)]),
                     false => {

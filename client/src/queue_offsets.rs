@@ -76,7 +76,8 @@ impl Core {
         Ok(answer.offset)
     }
 
-    /// Offset of the message nearest to a time, ms since 1970 (29). With the boundary `LOWER`, that of the first one from that time on.
+    /// Searches a queue by store time, in ms since 1970 (29). Returns the offset of the nearest message or, with the
+    /// `boundary_type` `LOWER`, of the first message at or after that time.
     pub(crate) async fn offset_at(
         &self,
         source: OffsetSource,
@@ -98,7 +99,8 @@ impl Core {
         Ok(answer.offset)
     }
 
-    /// Offset of the first message stored at or after a time, or else the end of the queue. RocketMQ 4.x names the nearest message.
+    /// Offset of the first message stored at or after a time, or else the end of the queue. A RocketMQ 4.x broker
+    /// ignores the boundary type, and returns the nearest message.
     pub(crate) async fn first_offset_since(
         &self,
         queue: &MessageQueue,
@@ -115,8 +117,8 @@ impl Core {
         .await
     }
 
-    /// Whether a group has committed an offset in a queue. In contrast, [`Self::stored_offset`] may also return a
-    /// default that the broker proposes.
+    /// Whether a group has committed an offset in a queue. [`Self::stored_offset`] cannot tell, because it lets the
+    /// broker answer with a default start offset.
     pub(crate) async fn has_stored_offset(
         &self,
         group: &str,
@@ -137,7 +139,8 @@ impl Core {
         Ok(none_if_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
     }
 
-    /// Offset of a group in a queue at the broker `addr` (14). `None` only if there certainly is none.
+    /// A group's offset in a queue at the broker `addr` (14). For a group without a committed offset, this is the
+    /// broker's default start offset, or `None` if the broker answers "not found".
     pub(crate) async fn stored_offset(
         &self,
         addr: &str,
@@ -154,7 +157,8 @@ impl Core {
         };
         let request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header);
         let answer = self.call(addr, request, timeout).await;
-        // Other errors must not be treated like a new group, because then messages would be skipped.
+        // Only "not found" becomes `None`. Mistaking another error for it would make the consumer start like a new
+        // group, and skip messages.
         let Some(answer) = none_if_refused(response::QUERY_NOT_FOUND, answer)? else {
             return Ok(None);
         };

@@ -48,8 +48,14 @@ pub trait Rooms: Send + Sync {
 
 /// An allocation that the application implements.
 pub trait CustomAllocation: Send + Sync {
-    /// The queues of member `own`. Queues and ids are sorted. The results of all members must fit together.
-    fn allocate(&self, own: &str, queues: &[MessageQueue], ids: &[String]) -> Vec<MessageQueue>;
+    /// The queues of the member `client_id`. Both lists are sorted. Over all members, each queue should be returned
+    /// exactly once.
+    fn allocate(
+        &self,
+        client_id: &str,
+        queues: &[MessageQueue],
+        member_ids: &[String],
+    ) -> Vec<MessageQueue>;
 }
 
 /// Why queues could not be shared. The consumer keeps its present queues.
@@ -67,7 +73,7 @@ pub enum AllocationError {
 }
 
 impl Allocation {
-    /// The queues of member `own`. Both lists may be unsorted.
+    /// The queues of the member `client_id`. Both lists may be unsorted.
     ///
     /// ```
     /// # use minimq_client::{MessageQueue, rebalance::Allocation};
@@ -79,27 +85,31 @@ impl Allocation {
     /// ```
     pub fn allocate(
         &self,
-        own: &str,
+        client_id: &str,
         queues: &[MessageQueue],
-        ids: &[String],
+        member_ids: &[String],
     ) -> Result<Vec<MessageQueue>, AllocationError> {
         if let Allocation::Fixed(queues) = self {
             return Ok(queues.clone());
         }
-        if own.is_empty() || queues.is_empty() || ids.is_empty() {
+        if client_id.is_empty() || queues.is_empty() || member_ids.is_empty() {
             return Err(AllocationError::Empty);
         }
         let mut queues = queues.to_vec();
         queues.sort_by(java_queue_order);
-        let mut ids = ids.to_vec();
-        ids.sort_by(|a, b| java_order(a, b));
+        let mut member_ids = member_ids.to_vec();
+        member_ids.sort_by(|a, b| java_order(a, b));
         let mut assigned: Vec<MessageQueue> = Vec::new();
         let mut is_member = false;
         // If a broker has not yet noticed the end of an old connection, it lists this client twice. The other members
         // leave both shares to it, so it must take both.
-        for (index, _) in ids.iter().enumerate().filter(|(_, id)| *id == own) {
+        for (index, _) in member_ids
+            .iter()
+            .enumerate()
+            .filter(|(_, id)| *id == client_id)
+        {
             is_member = true;
-            for queue in self.share(own, index, &queues, &ids)? {
+            for queue in self.share(client_id, index, &queues, &member_ids)? {
                 if !assigned.contains(&queue) {
                     assigned.push(queue);
                 }
@@ -107,17 +117,17 @@ impl Allocation {
         }
         match is_member {
             true => Ok(assigned),
-            false => Err(AllocationError::NotAMember(own.to_owned())),
+            false => Err(AllocationError::NotAMember(client_id.to_owned())),
         }
     }
 
-    /// The queues of the member `own`, which is at `index` in `ids`. Both lists are sorted.
+    /// The queues of the member `client_id`, which is at `index` in `member_ids`. Both lists are sorted.
     fn share(
         &self,
-        own: &str,
+        client_id: &str,
         index: usize,
         queues: &[MessageQueue],
-        ids: &[String],
+        member_ids: &[String],
     ) -> Result<Vec<MessageQueue>, AllocationError> {
         let slice = |start: usize, len: usize| {
             queues
@@ -131,8 +141,11 @@ impl Allocation {
             Allocation::Average => {
                 // The first `remainder` members get one extra queue. With more members than queues, the surplus members
                 // start past the end and get none.
-                let (per_member, remainder) = (queues.len() / ids.len(), queues.len() % ids.len());
-                let size = match queues.len() <= ids.len() {
+                let (per_member, remainder) = (
+                    queues.len() / member_ids.len(),
+                    queues.len() % member_ids.len(),
+                );
+                let size = match queues.len() <= member_ids.len() {
                     true => 1,
                     false => per_member + usize::from(index < remainder),
                 };
@@ -146,14 +159,14 @@ impl Allocation {
             Allocation::AverageByCircle => queues
                 .iter()
                 .skip(index)
-                .step_by(ids.len())
+                .step_by(member_ids.len())
                 .cloned()
                 .collect(),
             Allocation::ConsistentHash { virtual_nodes } => {
-                let ring = ring(ids, *virtual_nodes);
+                let ring = ring(member_ids, *virtual_nodes);
                 queues
                     .iter()
-                    .filter(|queue| owner(&ring, &queue.to_string()) == Some(own))
+                    .filter(|queue| owner(&ring, &queue.to_string()) == Some(client_id))
                     .cloned()
                     .collect()
             }
@@ -164,7 +177,10 @@ impl Allocation {
                     matches!((parts.next(), parts.next(), parts.next()), (Some(room), Some(_), None) if rooms.contains(room))
                 };
                 let queues: Vec<_> = queues.iter().filter(is_in_rooms).cloned().collect();
-                let (per_member, remainder) = (queues.len() / ids.len(), queues.len() % ids.len());
+                let (per_member, remainder) = (
+                    queues.len() / member_ids.len(),
+                    queues.len() % member_ids.len(),
+                );
                 let mut assigned: Vec<_> = queues
                     .iter()
                     .skip(index * per_member)
@@ -173,12 +189,14 @@ impl Allocation {
                     .collect();
                 // The leftover queues at the end go to the first members, one each.
                 if index < remainder {
-                    assigned.extend(queues.get(index + ids.len() * per_member).cloned());
+                    assigned.extend(queues.get(index + member_ids.len() * per_member).cloned());
                 }
                 assigned
             }
-            Allocation::Nearby { inner, rooms } => nearby(inner, &**rooms, own, queues, ids)?,
-            Allocation::Custom(custom) => custom.allocate(own, queues, ids),
+            Allocation::Nearby { inner, rooms } => {
+                nearby(inner, &**rooms, client_id, queues, member_ids)?
+            }
+            Allocation::Custom(custom) => custom.allocate(client_id, queues, member_ids),
         })
     }
 
@@ -207,45 +225,45 @@ impl std::fmt::Debug for Allocation {
 fn nearby(
     inner: &Allocation,
     rooms: &dyn Rooms,
-    own: &str,
+    client_id: &str,
     queues: &[MessageQueue],
-    ids: &[String],
+    member_ids: &[String],
 ) -> Result<Vec<MessageQueue>, AllocationError> {
     let require_room = |found: Option<String>, of: &str| {
         found
             .filter(|room| !room.is_empty())
             .ok_or_else(|| AllocationError::NoRoom(of.to_owned()))
     };
-    let mut queues_of: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
+    let mut queues_by_room: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
     for queue in queues {
         let room = require_room(rooms.of_broker(&queue.broker_name), &queue.broker_name)?;
-        queues_of.entry(room).or_default().push(queue.clone());
+        queues_by_room.entry(room).or_default().push(queue.clone());
     }
-    let mut ids_of: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for id in ids {
-        ids_of
+    let mut members_by_room: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for id in member_ids {
+        members_by_room
             .entry(require_room(rooms.of_client(id), id)?)
             .or_default()
             .push(id.clone());
     }
-    let own_room = require_room(rooms.of_client(own), own)?;
+    let own_room = require_room(rooms.of_client(client_id), client_id)?;
     let mut assigned = Vec::new();
-    for (room, queues) in &queues_of {
-        match ids_of.get(room) {
+    for (room, queues) in &queues_by_room {
+        match members_by_room.get(room) {
             Some(room_members) if *room == own_room => {
-                assigned.extend(inner.allocate(own, queues, room_members)?)
+                assigned.extend(inner.allocate(client_id, queues, room_members)?)
             }
             Some(_) => {}
             // No member is in this room, so all members share its queues.
-            None => assigned.extend(inner.allocate(own, queues, ids)?),
+            None => assigned.extend(inner.allocate(client_id, queues, member_ids)?),
         }
     }
     Ok(assigned)
 }
 
 /// The hash ring: members by their hashes.
-fn ring(ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
-    let nodes = ids.iter().flat_map(|id| {
+fn ring(member_ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
+    let nodes = member_ids.iter().flat_map(|id| {
         (0..virtual_nodes).map(move |node| (ring_hash(&format!("{id}-{node}")), id.as_str()))
     });
     nodes.collect()
@@ -327,12 +345,12 @@ mod tests {
                 .collect()
         };
         for row in &rows {
-            let [name, count, ids, own, expected] = &row[..] else {
+            let [name, count, member_ids, client_id, expected] = &row[..] else {
                 panic!("{row:?}")
             };
             let all = golden_queues(count.as_u64().unwrap() as usize);
             let got = strategy(name.as_str().unwrap())
-                .allocate(own.as_str().unwrap(), &all, &texts(ids))
+                .allocate(client_id.as_str().unwrap(), &all, &texts(member_ids))
                 .unwrap();
             let got: Vec<_> = got
                 .iter()
@@ -428,7 +446,7 @@ mod tests {
                 listed.extend(ids.first().cloned());
             }
             let mut owned = Vec::new();
-            for (at, own) in ids.iter().enumerate() {
+            for (at, client_id) in ids.iter().enumerate() {
                 let strategy = match which {
                     0 => Allocation::Average,
                     1 => Allocation::AverageByCircle,
@@ -445,7 +463,7 @@ mod tests {
                 queues.rotate_left(turn % count);
                 let by = turn % ids.len();
                 ids.rotate_left(by);
-                owned.extend(strategy.allocate(own, &queues, &ids).unwrap());
+                owned.extend(strategy.allocate(client_id, &queues, &ids).unwrap());
             }
             owned.sort();
             let mut all = all;

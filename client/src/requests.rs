@@ -30,8 +30,8 @@ pub(crate) struct BrokerRequests {
 }
 
 impl BrokerRequests {
-    pub(crate) fn serve(&self, core: &Arc<Core>) {
-        // Called only once, after the core was created.
+    /// Connects this handler to the client's shared state, which is created after it.
+    pub(crate) fn set_core(&self, core: &Arc<Core>) {
         let _ = self.core.set(Arc::downgrade(core));
     }
 
@@ -80,7 +80,7 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
         request::NOTIFY_CONSUMER_IDS_CHANGED => {
             let header: NotifyConsumerIdsChangedRequest = header(command)?;
             if let Some(consumer) = core.consumers.get(header.consumer_group) {
-                consumer.wake();
+                consumer.request_rebalance();
             }
             answers.answer(
                 command.id(),
@@ -88,7 +88,8 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
             );
         }
         request::CHECK_TRANSACTION_STATE => {
-            // If the connection has ended, the broker asks again on the next one.
+            // There is no address if the connection has ended. The broker then repeats the check on the next
+            // connection.
             if let Some(broker) = address_of(&core.remoting, answers.connection()) {
                 check_transaction(core, command, &broker);
             }
@@ -190,11 +191,11 @@ fn consume_directly(
         .get(header.consumer_group)
         .map(|entry| entry.value().clone())
         .ok_or_else(|| no_such_group(header.consumer_group))?;
-    let running = consumer.consume_directly(message, header.broker_name.map(str::to_owned));
+    let consumption = consumer.consume_directly(message, header.broker_name.map(str::to_owned));
     let id = command.id();
     let responder = answers.later(id);
     tokio::spawn(async move {
-        match running.await {
+        match consumption.await {
             Some(result) => {
                 responder
                     .respond(Command::response(id, response::SUCCESS).with_body(result.to_wire()));
@@ -223,7 +224,7 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
             name::CORRELATION_ID
         ));
     };
-    let Some((_, waiting)) = core.replies.remove(&correlation) else {
+    let Some((_, reply_sender)) = core.replies.remove(&correlation) else {
         tracing::debug!(%correlation, "nobody waits for this reply any more");
         return Ok(());
     };
@@ -251,10 +252,11 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     };
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
+    // A reply has no queue, and so no minimum and maximum offsets.
     let reply = Delivery::new(&core.settings, view, None, 0, 0).map_err(|error| error.to_string());
     // A decoding error goes both to the waiting caller and to the broker.
     let decode_result = reply.as_ref().map(drop).map_err(String::clone);
     // The caller may have stopped waiting.
-    let _ = waiting.send(reply.map_err(|error| Error::bad_answer(header.store_host, error)));
+    let _ = reply_sender.send(reply.map_err(|error| Error::bad_answer(header.store_host, error)));
     decode_result
 }

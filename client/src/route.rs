@@ -1,4 +1,6 @@
 //! Routes: the brokers and queues of a topic, for sending and for consuming.
+//!
+//! A broker name stands for a master and its slaves. Within a name, broker id 0 is the master.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +50,7 @@ impl Route {
         }
     }
 
-    /// Addresses of a broker by id. 0 is the master.
+    /// The addresses of the master and slaves with this broker name, by broker id.
     pub fn broker(&self, broker_name: &str) -> Option<&BTreeMap<i64, String>> {
         let broker = self
             .data
@@ -80,7 +82,7 @@ impl Route {
             .filter_map(|broker| Some((&*broker.broker_name, any_address(&broker.broker_addrs)?)))
     }
 
-    /// Filter servers beside the broker with that address.
+    /// The addresses of the filter servers that are registered with the broker at `broker_addr`.
     pub fn filter_servers(&self, broker_addr: &str) -> &[String] {
         self.data
             .filter_server_table
@@ -88,8 +90,8 @@ impl Route {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The route of a new topic that will be created from the template `self`, with up to `queues` queues at each
-    /// broker.
+    /// The route to use for a topic that brokers will create on the first send. `self` is the route of the default
+    /// topic from which they copy the settings. The result has up to `queues` queues at each broker.
     pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
         let mut data = self.data.clone();
         for queue_data in &mut data.queue_datas {
@@ -109,8 +111,8 @@ pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// The address of the broker with this id, and whether it is a slave. Falls back to the next id for a missing slave,
-/// and then to any address.
+/// Chooses the broker to read from, and returns `(address, is_slave)`. Prefers broker `id`. If that is a missing slave,
+/// tries `id + 1`. The last resort is the broker with the lowest id.
 pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<(&str, bool)> {
     let found = addrs
         .get_key_value(&id)
@@ -150,7 +152,7 @@ fn writable_queues(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
     queues
 }
 
-/// The queues that an order configuration lists, as in `broker-a:4;broker-b:4`.
+/// Parses the fixed queue list of an ordered topic (`orderTopicConf`), as in `broker-a:4;broker-b:4`.
 pub(crate) fn ordered_queues(topic: &str, order: &str) -> Vec<MessageQueue> {
     let mut queues = Vec::new();
     for (broker, count) in order.split(';').filter_map(|item| item.split_once(':')) {

@@ -14,25 +14,25 @@ use crate::route::Route;
 
 /// A master that has left a route is *lost*, and the client polls for its return. After this time it is no longer
 /// expected back, and only the periodic refresh finds it again.
-const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3600);
+const LOST_MASTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
 /// All routes in use.
 #[derive(Debug, Default)]
 pub(crate) struct RouteTable {
     pub(crate) topics: DashMap<Arc<str>, CachedRoute>,
-    /// Locked while a topic's route is fetched. Other tasks that need the route wait and use the result, which may be
-    /// that no name server answered.
+    /// By topic: held while its route is fetched. Other tasks that need the route wait for the lock, and then reuse the
+    /// fetched route or the failure.
     pub(crate) fetch_locks: DashMap<Arc<str>, Arc<tokio::sync::Mutex<()>>>,
     /// By topic: the last fetch, if no name server answered it.
     pub(crate) failed_fetches: DashMap<Arc<str>, FailedFetch>,
-    /// By topic: the brokers whose masters its route has lost, and when.
+    /// By topic: the broker names whose masters have left its route, and when they left.
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
     /// The addresses of all brokers in the routes, by name and id. Id 0 is the master.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
-    /// The number of route changes. Results that depend on routes are valid until it changes.
-    changes: AtomicU64,
+    /// Incremented with each route change, so that callers can tell when data derived from routes is stale.
+    version: AtomicU64,
 }
 
 /// The last fetched route of a topic.
@@ -79,12 +79,12 @@ impl RouteTable {
         self.lost.remove(topic);
         self.last_error_refresh.remove(topic);
         self.rebuild_broker_table();
-        self.changes.fetch_add(1, Ordering::Release);
+        self.version.fetch_add(1, Ordering::Release);
     }
 
     /// How often routes have changed so far.
     pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+        self.version.load(Ordering::Acquire)
     }
 
     /// Stores a route. Returns whether it differs from the old one.
@@ -97,12 +97,12 @@ impl RouteTable {
         let before = self.topics.insert(topic.into(), cached);
         let changed = before.as_ref().is_none_or(|before| before.route != route);
         if changed {
-            // A broker of a provisional route may never get the topic, so its absence is not a loss.
+            // Track lost masters only for a real route. A broker of a provisional route may never get the topic.
             if let Some(before) = before.filter(|before| !before.provisional) {
                 self.record_lost_masters(topic, &before.route, &route);
             }
             self.rebuild_broker_table();
-            self.changes.fetch_add(1, Ordering::Release);
+            self.version.fetch_add(1, Ordering::Release);
         }
         changed
     }
@@ -114,12 +114,14 @@ impl RouteTable {
         let brokers = before.data.broker_datas.iter();
         let masters = brokers.filter(|broker| broker.broker_addrs.contains_key(&0));
         lost.extend(masters.map(|broker| (broker.broker_name.clone(), Instant::now())));
-        lost.retain(|broker, since| !current.has_master(broker) && since.elapsed() < RETIRED_AFTER);
+        lost.retain(|broker, since| {
+            !current.has_master(broker) && since.elapsed() < LOST_MASTER_EXPIRY
+        });
     }
 
     /// The brokers whose masters were in the topic's route, and are expected back.
     pub(crate) fn lost_masters(&self, topic: &str) -> Vec<String> {
-        self.masters_lost_within(topic, RETIRED_AFTER)
+        self.masters_lost_within(topic, LOST_MASTER_EXPIRY)
     }
 
     /// The brokers whose masters have left the topic's route `within` this time.
@@ -189,7 +191,7 @@ mod tests {
         assert_eq!(lost_after(&[("a", 0), ("b", 0), ("c", 0)]), "");
         assert_eq!(lost_after(&[("a", 0), ("b", 1)]), "b c");
         assert_eq!(lost_after(&[("a", 0), ("b", 0)]), "c");
-        tokio::time::advance(RETIRED_AFTER).await;
+        tokio::time::advance(LOST_MASTER_EXPIRY).await;
         assert!(table.lost_masters("t").is_empty());
     }
 

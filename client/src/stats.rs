@@ -29,8 +29,9 @@ pub struct ConsumerFigures {
     pub received: u64,
     /// Messages that were pulled and are not consumed yet.
     pub in_flight: u64,
-    /// Messages of this member's queues from the first one that is not consumed on. `None` if that is unknown: a broker did
-    /// not answer, the member has not got all its queues yet, or it has stopped.
+    /// The number of messages in this member's queues, counted from each queue's first unconsumed message to its end.
+    /// `None` if that is unknown: a broker did not answer, the member has not got all its queues yet, or it has
+    /// stopped.
     pub lag: Option<u64>,
     /// Messages that a handler has consumed, or that a `Receiver` has acknowledged.
     pub consumed: u64,
@@ -127,16 +128,16 @@ pub(crate) struct ConsumerCounters {
     pub(crate) received: AtomicU64,
     pub(crate) consumed: AtomicU64,
     pub(crate) failed: AtomicU64,
-    calls: AtomicU64,
-    nanos: AtomicU64,
+    handler_calls: AtomicU64,
+    total_handler_nanos: AtomicU64,
     longest_nanos: AtomicU64,
 }
 
 impl ConsumerCounters {
     pub(crate) fn record_handler_time(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.calls.fetch_add(1, Relaxed);
-        self.nanos.fetch_add(nanos, Relaxed);
+        self.handler_calls.fetch_add(1, Relaxed);
+        self.total_handler_nanos.fetch_add(nanos, Relaxed);
         self.longest_nanos.fetch_max(nanos, Relaxed);
     }
 
@@ -147,8 +148,8 @@ impl ConsumerCounters {
             lag,
             consumed: self.consumed.load(Relaxed),
             failed: self.failed.load(Relaxed),
-            handler_calls: self.calls.load(Relaxed),
-            handler_time: Duration::from_nanos(self.nanos.load(Relaxed)),
+            handler_calls: self.handler_calls.load(Relaxed),
+            handler_time: Duration::from_nanos(self.total_handler_nanos.load(Relaxed)),
             longest_handler: Duration::from_nanos(self.longest_nanos.load(Relaxed)),
         }
     }

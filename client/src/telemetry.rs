@@ -1,5 +1,6 @@
-//! Carries a trace from the span of a producer to that of a handler, in the properties `traceparent` and `tracestate` of
-//! [W3C Trace Context](https://www.w3.org/TR/trace-context/). The program needs a layer of `tracing-opentelemetry`.
+//! Propagates an OpenTelemetry trace from a producer to the consumer's message handler, in the message properties
+//! `traceparent` and `tracestate` of [W3C Trace Context](https://www.w3.org/TR/trace-context/). The application must
+//! install the `tracing-opentelemetry` layer.
 
 use minimq_protocol::properties::name;
 use opentelemetry::Context;
@@ -11,8 +12,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use crate::hooks::{ConsumeHook, Consuming, SendHook};
 use crate::{Delivery, Message};
 
-const PARENT: &str = "traceparent";
-const STATE: &str = "tracestate";
+const TRACEPARENT: &str = "traceparent";
+const TRACESTATE: &str = "tracestate";
 
 /// A hook for producers and push consumers. Messages get the context of the span in which they are sent, and handlers run in a
 /// child of it. A handler of several messages runs in a span with a link to each.
@@ -32,8 +33,8 @@ impl SendHook for TraceContext {
             span_context.trace_flags().to_u8()
         );
         let properties = [
-            (PARENT, parent),
-            (STATE, span_context.trace_state().header()),
+            (TRACEPARENT, parent),
+            (TRACESTATE, span_context.trace_state().header()),
         ]
         .into_iter();
         let properties =
@@ -52,7 +53,7 @@ impl ConsumeHook for TraceContext {
                 let span = new_span(all.first()?, all);
                 span.record("messaging.batch.message_count", all.len() as i64);
                 all.iter()
-                    .filter_map(context_of)
+                    .filter_map(producer_span_context)
                     .for_each(|context| span.add_link(context));
                 span
             }
@@ -61,7 +62,8 @@ impl ConsumeHook for TraceContext {
     }
 }
 
-/// A span for the work on a message, as a child of the one in which it was sent. For consumers without a handler.
+/// Creates a span for processing a message, as a child of the span in which it was sent. Use it with consumers that the
+/// application polls, where no hook runs.
 pub fn span_of(message: &Delivery) -> Span {
     let span = new_span(message, &[]);
     span.record("messaging.message.id", message.id());
@@ -76,14 +78,15 @@ pub fn span_of(message: &Delivery) -> Span {
         "messaging.rocketmq.message.delivery_timestamp",
         number(name::TIMER_DELIVER_MS).or_else(|| number(name::TIMER_OUT_MS)),
     );
-    if let Some(parent) = context_of(message) {
-        // This fails only if the program records no such spans.
+    if let Some(parent) = producer_span_context(message) {
+        // This fails only if OpenTelemetry does not record the span, so the error can be ignored.
         let _ = span.set_parent(Context::new().with_remote_span_context(parent));
     }
     span
 }
 
-/// Creates a `process` span whose fields follow OpenTelemetry's conventions for messaging.
+/// Creates a `process` span whose fields follow OpenTelemetry's conventions for messaging. `batch` is empty for a
+/// single message; otherwise `message` is its first.
 fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
     // Name the topic only if all messages share it. A batch of retries may have several topics.
     let topic =
@@ -114,17 +117,17 @@ fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
     )
 }
 
-fn context_of(message: &Delivery) -> Option<SpanContext> {
+fn producer_span_context(message: &Delivery) -> Option<SpanContext> {
     parse(
-        message.property(PARENT)?,
-        message.property(STATE).unwrap_or_default(),
+        message.property(TRACEPARENT)?,
+        message.property(TRACESTATE).unwrap_or_default(),
     )
 }
 
 /// Parses `traceparent` and `tracestate`. `None` if `traceparent` is malformed; the handler then begins a new trace.
 fn parse(parent: &str, state: &str) -> Option<SpanContext> {
     let mut parts = parent.trim().split('-');
-    let mut hex = |len| {
+    let mut next_hex_part = |len| {
         parts.next().filter(|part| {
             part.len() == len
                 && part
@@ -132,9 +135,14 @@ fn parse(parent: &str, state: &str) -> Option<SpanContext> {
                     .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
         })
     };
-    let (version, trace, span, flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+    let (version, trace, span, flags) = (
+        next_hex_part(2)?,
+        next_hex_part(32)?,
+        next_hex_part(16)?,
+        next_hex_part(2)?,
+    );
     // Version `ff` is invalid. Version `00` has exactly four parts, and later versions may have more.
-    let is_known = version != "ff" && (version != "00" || parts.next().is_none());
+    let is_valid_for_version = version != "ff" && (version != "00" || parts.next().is_none());
     let flags = TraceFlags::new(u8::from_str_radix(flags, 16).ok()?);
     let context = SpanContext::new(
         TraceId::from_hex(trace).ok()?,
@@ -144,7 +152,7 @@ fn parse(parent: &str, state: &str) -> Option<SpanContext> {
         true,
         state.parse().unwrap_or_default(),
     );
-    (is_known && context.is_valid()).then_some(context)
+    (is_valid_for_version && context.is_valid()).then_some(context)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) fn ms_text(time: Duration) -> String {
 impl Core {
     /// Fails unless the broker's configuration enables timers. A positive result is cached only for the current
     /// connection, because another broker may take over the address.
-    pub(crate) async fn check_timers(&self, addr: &str, topic: &str) -> Result<()> {
+    pub(crate) async fn require_timer_support(&self, addr: &str, topic: &str) -> Result<()> {
         let connection = || {
             self.remoting
                 .connection(addr)
@@ -75,7 +75,8 @@ impl Core {
             },
         ) = recall_request(group, handle)?;
         let deadline = Instant::now() + timeout;
-        // Keeps the final error from claiming "never sent" if an earlier attempt was sent.
+        // Tracks whether any attempt may have reached the broker. If so, the final error must not report
+        // `Error::never_sent`, even if the last attempt was not sent.
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {

@@ -48,7 +48,7 @@ pub(crate) enum TraceKind {
 pub(crate) struct Tracer {
     topic: String,
     namespace: String,
-    items: mpsc::Sender<Item>,
+    sender: mpsc::Sender<Item>,
     dropped: AtomicU64,
 }
 
@@ -66,43 +66,43 @@ impl Tracer {
         kind: TraceKind,
         topic: &str,
     ) -> Result<Arc<Self>> {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
+        static NEXT_TRACER_ID: AtomicU32 = AtomicU32::new(0);
         let topic = if topic.is_empty() {
             name::TRACE_TOPIC.to_owned()
         } else {
             topic.to_owned()
         };
         name::check_topic(&core.add_namespace(&topic))?;
-        let (kind, count) = (
+        let (kind, tracer_id) = (
             match kind {
                 TraceKind::Produce => "PRODUCE",
                 TraceKind::Consume => "CONSUME",
             },
-            COUNT.fetch_add(1, Ordering::Relaxed),
+            NEXT_TRACER_ID.fetch_add(1, Ordering::Relaxed),
         );
         let plain_group = core.strip_namespace(group).replace('%', "-");
         let producer = ProducerBuilder::new(
             core.clone(),
-            format!("{TRACE_GROUP_PREFIX}{plain_group}-{kind}-{count}"),
+            format!("{TRACE_GROUP_PREFIX}{plain_group}-{kind}-{tracer_id}"),
         )
         .timeout(TIMEOUT)
         .max_message_size(MAX_MESSAGE_BYTES)
         .build_with_tracer(None)?;
-        let (items, waiting) = mpsc::channel(QUEUE_CAPACITY);
-        tokio::spawn(send_records(producer, topic.clone(), waiting));
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        tokio::spawn(send_records(producer, topic.clone(), receiver));
         Ok(Arc::new(Self {
             topic,
             namespace: core.settings.namespace.clone(),
-            items,
+            sender,
             dropped: AtomicU64::new(0),
         }))
     }
 
-    /// Waits a short time until the present records are sent.
+    /// Waits up to `FLUSH_TIMEOUT` until the queued records are sent.
     pub(crate) async fn flush(&self) {
         let flushed = async {
             let (done, sent) = oneshot::channel();
-            if self.items.send(Item::Flush(done)).await.is_ok() {
+            if self.sender.send(Item::Flush(done)).await.is_ok() {
                 let _ = sent.await;
             }
         };
@@ -118,7 +118,7 @@ impl Tracer {
     }
 
     fn enqueue(&self, text: String, keys: Vec<String>) {
-        if self.items.try_send(Item::Records { text, keys }).is_err() {
+        if self.sender.try_send(Item::Records { text, keys }).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -163,11 +163,12 @@ impl SendHook for Tracer {
         let topic = self.strip_namespace(&sending.queue.topic);
         // As in RocketMQ's clients, failed sends are not traced.
         let Ok(receipt) = sent.result else { return };
+        // Skip if the broker has turned tracing off, or if the message is itself a trace.
         if !sent.traced || topic == self.topic {
             return;
         }
-        let cost = sent.elapsed.as_millis();
-        let started_ms = now_ms() - i64::try_from(cost).unwrap_or(0);
+        let elapsed_ms = sent.elapsed.as_millis();
+        let started_ms = now_ms() - i64::try_from(elapsed_ms).unwrap_or(0);
         let mut text = String::new();
         write_record(
             &mut text,
@@ -182,7 +183,7 @@ impl SendHook for Tracer {
                 &or_null(sending.properties.get(property::KEYS)),
                 &sending.broker_addr,
                 &sending.body_len,
-                &cost,
+                &elapsed_ms,
                 &kind_number(sending.kind),
                 &receipt.offset_id,
                 // Success.
@@ -262,6 +263,7 @@ impl ConsumeHook for Tracer {
                     &now,
                     &region,
                     &group,
+                    // The id that links this record to its `SubAfter` record. The message's id follows.
                     &consuming.id,
                     &id,
                     &retries,
@@ -274,7 +276,7 @@ impl ConsumeHook for Tracer {
     fn after(&self, consuming: &Consuming<'_>, end: HandlerEnd, elapsed: Duration) {
         let (now, group) = (now_ms(), self.strip_namespace(consuming.group));
         let count = u128::try_from(consuming.deliveries.len()).unwrap_or(1);
-        let cost = elapsed.as_millis() / count.max(1);
+        let elapsed_ms = elapsed.as_millis() / count.max(1);
         // `kind` is the ordinal of RocketMQ's `ConsumeReturnType`.
         let (success, kind) = match end {
             HandlerEnd::Done => (true, 0),
@@ -289,7 +291,7 @@ impl ConsumeHook for Tracer {
                     &"SubAfter",
                     &consuming.id,
                     &id,
-                    &cost,
+                    &elapsed_ms,
                     &success,
                     &keys,
                     &kind,
@@ -304,7 +306,7 @@ impl ConsumeHook for Tracer {
 /// Collects records and sends them, until all tracers are dropped.
 async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiver<Item>) {
     while let Some(first) = items.recv().await {
-        let (mut text, mut keys, mut flushed) = (String::new(), BTreeSet::new(), None);
+        let (mut text, mut keys, mut flush_waiter) = (String::new(), BTreeSet::new(), None);
         let mut keys_length = 0;
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
@@ -320,7 +322,7 @@ async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiv
                     keys.extend(new);
                 }
                 Item::Flush(done) => {
-                    flushed = Some(done);
+                    flush_waiter = Some(done);
                     break;
                 }
             }
@@ -341,7 +343,7 @@ async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiv
                 tracing::debug!(%error, "traces were not stored");
             }
         }
-        if let Some(done) = flushed {
+        if let Some(done) = flush_waiter {
             let _ = done.send(());
         }
     }

@@ -14,20 +14,20 @@ use crate::filter::FilterUpload;
 
 /// Time limit of an upload, during which the server compiles the filter.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Part of the remark with which a filter server says that it is still compiling.
+/// A filter server that is still compiling the filter answers with an error whose text contains these words.
 const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
-    /// Uploads the filter to every filter server of the topic, and waits as [`fan_out::wait`] does. Failures are logged,
-    /// and the next heartbeat tries again. Returns an error if all filter servers of a broker refuse the filter, because
-    /// then no message of that broker could be pulled.
+    /// Uploads the filter to every filter server of the topic. After the first answer, waits only briefly for the
+    /// others. Failures are logged, and the next heartbeat tries again. Returns an error if all filter servers of a
+    /// broker refuse the filter, because then no message of that broker could be pulled.
     pub(crate) async fn upload_to_all(&self, upload: &FilterUpload) -> Result<()> {
         let Some(route) = self.routes.get(&upload.topic) else {
             return Ok(());
         };
-        let table = &route.data.filter_server_table;
+        let servers_by_broker = &route.data.filter_server_table;
         let mut requests = BTreeMap::new();
-        for addr in table.values().flatten() {
+        for addr in servers_by_broker.values().flatten() {
             requests
                 .entry(addr)
                 .or_insert_with(|| self.start_upload(upload, addr));
@@ -42,8 +42,8 @@ impl Core {
                 .err()
                 .filter(is_permanent_refusal)
         };
-        // `table` lists the filter servers by broker. Find a broker whose servers have all refused.
-        let refusal = table
+        // Find a broker whose filter servers have all refused.
+        let refusal = servers_by_broker
             .values()
             .filter(|servers| servers.iter().all(|addr| refusal_of(addr).is_some()))
             .find_map(|servers| refusal_of(servers.first()?));
@@ -57,8 +57,9 @@ impl Core {
             .map(drop)
     }
 
-    /// Starts to upload all current filters to each filter server. The filters are read only after that server's
-    /// previous upload has ended.
+    /// Starts to upload all current filters to each filter server. `self.uploads` runs one such round at a time for
+    /// each server, and a round reads the filters only when it starts. So an outdated filter cannot overwrite a newer
+    /// one.
     pub(crate) fn start_uploads(&self) -> Vec<PendingRequest> {
         self.uploads.forget_idle_servers();
         let filters = self.filters_in_use();

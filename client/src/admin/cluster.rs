@@ -42,7 +42,7 @@ impl Admin {
         let answer = self.call(name_server, request).await?;
         // Cache the answer's gateway and broker identity details only if this is one of the client's own name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
-            self.core.name_servers.record(&answer);
+            self.core.name_servers.record_answer(&answer);
         }
         body_of(name_server, &answer, ClusterInfo::from_json)
     }

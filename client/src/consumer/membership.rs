@@ -137,7 +137,7 @@ impl Membership {
         self.topics
             .read()
             .values()
-            .map(|topic| topic.subscription.data())
+            .map(|topic| topic.subscription.to_subscription_data())
             .collect()
     }
 
@@ -175,7 +175,7 @@ impl Membership {
     /// servers. If no server answers, the filter is accepted.
     pub(super) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
         // Only a WebAssembly filter has an upload.
-        if let Some(upload) = subscription.upload(&self.group) {
+        if let Some(upload) = subscription.filter_upload(&self.group) {
             if self.settings.receiving.is_some() {
                 return Err(Error::invalid(
                     "filter",
@@ -196,7 +196,7 @@ impl Membership {
         let body = CheckClientRequestBody {
             client_id: self.core.client_id.clone(),
             group: self.group.clone(),
-            subscription_data: Some(subscription.data()),
+            subscription_data: Some(subscription.to_subscription_data()),
         };
         let request = Command::request(request::CHECK_CLIENT_CONFIG).with_body(body.to_wire());
         match self

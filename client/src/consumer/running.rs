@@ -417,7 +417,7 @@ impl ConsumerMember for RegisteredConsumer {
         topics.into_iter().collect()
     }
 
-    fn wake(&self) {
+    fn request_rebalance(&self) {
         self.0.membership.changed.notify_one();
     }
 
@@ -426,7 +426,7 @@ impl ConsumerMember for RegisteredConsumer {
         membership
             .topics()
             .iter()
-            .filter_map(|topic| topic.subscription.upload(&membership.group))
+            .filter_map(|topic| topic.subscription.filter_upload(&membership.group))
             .collect()
     }
 

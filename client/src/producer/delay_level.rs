@@ -25,7 +25,7 @@ impl ProducerState {
     /// message is accepted. A timed message is refused unless the broker has timers.
     pub(super) async fn check_delay_level(&self, addr: &str, outgoing: &Outgoing) -> Result<()> {
         if outgoing.is_timed {
-            return self.core.check_timers(addr, &outgoing.topic).await;
+            return self.core.require_timer_support(addr, &outgoing.topic).await;
         }
         let level = outgoing.delay_level;
         let is_supported = |highest: i32| level <= highest;

@@ -188,7 +188,7 @@ impl Producer {
             let queue = shared.queue_of_key(&outgoing.topic, key);
             let queue = shared
                 .core
-                .look_up_until(&outgoing.topic, deadline, queue)
+                .with_lookup_deadline(&outgoing.topic, deadline, queue)
                 .await?;
             let remaining = deadline.saturating_duration_since(Instant::now());
             shared

@@ -60,7 +60,7 @@ impl Outgoing {
         name::check_send_allowed(&message.topic)?;
         let properties = message.properties(&unique_key)?;
         let mut sys_flag = 0;
-        if message.reserved(property::TRAN_MSG) == Some("true") {
+        if message.reserved_property(property::TRAN_MSG) == Some("true") {
             sys_flag |= sys_flag::message::TRANSACTION_PREPARED;
         }
         let mut body = message.body.clone();
@@ -78,7 +78,7 @@ impl Outgoing {
                 Err(error) => tracing::warn!(%error, "the body is sent uncompressed"),
             }
         }
-        let is_reply = message.reserved(property::MSG_TYPE) == Some("reply");
+        let is_reply = message.reserved_property(property::MSG_TYPE) == Some("reply");
         Ok(Self {
             code: if is_reply {
                 request::SEND_REPLY_MESSAGE_V2
@@ -383,7 +383,7 @@ impl ProducerState {
             _ => {
                 let master = self.core.master(&outgoing.topic, &queue.broker_name);
                 self.core
-                    .look_up_until(&outgoing.topic, attempts.deadline, master)
+                    .with_lookup_deadline(&outgoing.topic, attempts.deadline, master)
                     .await?
             }
         };
@@ -545,7 +545,7 @@ impl ProducerState {
             }
             _ => {
                 self.core
-                    .look_up_until(topic, deadline, self.route(topic))
+                    .with_lookup_deadline(topic, deadline, self.route(topic))
                     .await
             }
         }

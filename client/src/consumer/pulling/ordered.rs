@@ -87,7 +87,7 @@ async fn wait_until_ready(
     queue: &AssignedQueue,
     handler: &Handler,
 ) -> Option<OwnedSemaphorePermit> {
-    while queue.read(ProcessQueue::waiting) == 0 {
+    while queue.read(ProcessQueue::waiting_count) == 0 {
         queue.arrived.notified().await;
     }
     loop {

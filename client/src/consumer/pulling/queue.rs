@@ -36,7 +36,7 @@ pub(super) enum Phase {
 
 struct State {
     phase: Phase,
-    /// All unfinished messages. `waiting()` counts those that are not handed out yet.
+    /// All unfinished messages. `waiting_count()` counts those that are not handed out yet.
     messages: ProcessQueue<Delivery>,
     /// The buffered bytes, counted against the consumer's memory budget.
     charge: MemoryCharge,
@@ -136,12 +136,12 @@ impl AssignedQueue {
 
     /// The offset that may be committed now.
     pub(in crate::consumer) fn committable(&self) -> i64 {
-        self.read(ProcessQueue::committable)
+        self.read(ProcessQueue::committable_offset)
     }
 
     /// Whether the application has messages that it has not finished.
     pub(super) fn has_in_flight(&self) -> bool {
-        self.read(|messages| messages.len() > messages.waiting())
+        self.read(|messages| messages.len() > messages.waiting_count())
     }
 
     /// Adds pulled messages. The next pull starts at `next`.
@@ -167,7 +167,7 @@ impl AssignedQueue {
     pub(super) fn take(&self, max: usize) -> Vec<Delivery> {
         let mut state = self.state.lock();
         // Checked under the lock, so that the drain sees every message that was handed out.
-        if state.messages.waiting() == 0 || self.draining.is_cancelled() {
+        if state.messages.waiting_count() == 0 || self.draining.is_cancelled() {
             return Vec::new();
         }
         state
@@ -197,7 +197,7 @@ impl AssignedQueue {
                     .into_iter()
                     .for_each(|offset| state.messages.finish(offset));
                 state.charge.resize(state.messages.bytes());
-                let has_none_in_flight = state.messages.len() == state.messages.waiting();
+                let has_none_in_flight = state.messages.len() == state.messages.waiting_count();
                 // Wake the fetch loop if there is room, or the drain if it has nothing left to wait for.
                 if !state.messages.is_full(&self.membership.settings.limits)
                     || has_none_in_flight && self.draining.is_cancelled()
@@ -284,7 +284,7 @@ impl AssignedQueue {
                 has_reported_loss: false,
             };
         }
-        state.messages = ProcessQueue::new(state.messages.committable());
+        state.messages = ProcessQueue::new(state.messages.committable_offset());
         state.charge.resize(0);
         state.phase
     }
@@ -300,13 +300,13 @@ impl AssignedQueue {
             cached_msg_max_offset: last,
             cached_msg_min_offset: first,
             cached_msg_size_in_mib: count(messages.bytes() >> 20),
-            commit_offset: messages.committable(),
+            commit_offset: messages.committable_offset(),
             dropped: self.draining.is_cancelled(),
             last_consume_timestamp: self.last_consume_ms.load(Ordering::Relaxed),
             last_lock_timestamp: now_ms() - lock_age.unwrap_or_default().as_millis() as i64,
             last_pull_timestamp: self.last_pull_ms.load(Ordering::Relaxed),
             locked: self.lease.as_ref().is_none_or(Lease::is_owner),
-            transaction_msg_count: count(messages.len() - messages.waiting()),
+            transaction_msg_count: count(messages.len() - messages.waiting_count()),
             transaction_msg_max_offset: 0,
             transaction_msg_min_offset: 0,
             try_unlock_times: 0,

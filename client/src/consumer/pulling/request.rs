@@ -258,7 +258,7 @@ impl Pull<'_> {
             && remark.contains(UPLOAD_FIRST)
             && let Some(upload) = self
                 .subscription
-                .and_then(|subscription| subscription.upload(group))
+                .and_then(|subscription| subscription.filter_upload(group))
         {
             pulled = match core.upload_to(&upload, addr).await {
                 Ok(()) => self.call(addr, request, has_alternative).await,

@@ -171,7 +171,7 @@ impl<'a> SendBack<'a> {
         let mut last_error = Error::no_queue(&outgoing.topic, "send to");
         for (broker, addr) in route.each_broker() {
             if outgoing.is_timed
-                && let Err(error) = self.core.check_timers(addr, &outgoing.topic).await
+                && let Err(error) = self.core.require_timer_support(addr, &outgoing.topic).await
             {
                 last_error = error;
                 continue;

@@ -64,6 +64,6 @@ fn is_blocked(queue: &AssignedQueue) -> bool {
     queue.read(|messages| {
         let is_full = messages.is_full(&membership.settings.limits)
             || messages.bytes() >= membership.budget.available();
-        messages.waiting() == 0 && is_full
+        messages.waiting_count() == 0 && is_full
     })
 }
