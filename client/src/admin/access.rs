@@ -62,7 +62,8 @@ impl Admin {
         .map(drop)
     }
 
-    /// Sets the addresses that need no signature at a broker (53). `file` selects one of its ACL files.
+    /// Sets a broker's global allowlist: the comma-separated client addresses whose requests need no signature (53).
+    /// `file` is the path of the ACL file to change; `None` means the default file.
     pub async fn set_global_white_addrs(
         &self,
         addr: &str,

@@ -40,7 +40,8 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
-        // Cache the answer's gateway and broker identity details only if this is one of the client's own name servers.
+        // An answer also tells the client how to reach brokers (through a gateway) and how to recognise them. Remember
+        // that only if it comes from one of the client's configured name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record_answer(&answer);
         }
@@ -82,8 +83,9 @@ impl Admin {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
-        // If the leader itself has answered, and not through a gateway (proxy), return the address that we dialled:
-        // behind a mapped port, its advertised address may lead to another cluster.
+        // If the leader itself has answered, and not through a proxy's gateway, return the address that was dialled,
+        // which is known to work. Behind a port mapping, the address that the leader advertises may lead to another
+        // cluster.
         if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
             return Ok(Some(name_server.to_owned()));
         }
@@ -138,7 +140,7 @@ impl Admin {
         self.call(leader, request).await.map(drop)
     }
 
-    /// Removes the write permission of all topics at a broker, at one name server (205). Returns the number of
+    /// Makes one name server mark all topics of a broker as read-only in its routes (205). Returns the number of
     /// topics.
     pub async fn wipe_write_permission(&self, name_server: &str, broker_name: &str) -> Result<i32> {
         let request = Command::request_with(

@@ -97,16 +97,16 @@ impl Admin {
         &self,
         group: &str,
         client_id: &str,
-        stacks: bool,
+        with_thread_stacks: bool,
     ) -> Result<ConsumerRunningInfo> {
         let addr = self.broker_for_group(group, None).await?;
         let header = GetConsumerRunningInfoRequest {
             consumer_group: group,
             client_id,
-            jstack_enable: stacks,
+            jstack_enable: with_thread_stacks,
         };
         let request = Command::request_with(request::GET_CONSUMER_RUNNING_INFO, &header);
-        self.fetch_long(&addr, request, ConsumerRunningInfo::from_json)
+        self.fetch_with_long_timeout(&addr, request, ConsumerRunningInfo::from_json)
             .await
     }
 

@@ -1,6 +1,9 @@
 //! Admin requests for the progress of consumer groups, broker statistics, and whether a group has consumed a given
 //! message. An *attached* filter is one that an operator has set for a group and topic at the brokers. Numbers in
 //! parentheses are request codes.
+//!
+//! To *track* a message is to find out whether a group has consumed it. In *receive mode* (RocketMQ's POP), a group
+//! acknowledges messages individually instead of committing an offset.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +25,8 @@ use super::{Admin, Expression, PullRequest};
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// The result of looking up the broker set (a master and its slaves) that stores a message. A lookup error is raised
-/// only by the code that needs the set.
+/// The result of looking up the broker set (a master and its slaves) that stores a message. It is passed on as a
+/// `Result`, because some states can be determined even if the lookup has failed.
 pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
@@ -51,7 +54,8 @@ pub struct MessageTrack {
     pub group: String,
     /// Whether the group has consumed the message.
     pub state: TrackState,
-    /// Why the state is unknown, and the result of the group's attached filter for the message.
+    /// Explanatory text, not always an error: why the state is unknown, or what the group's attached filter does with
+    /// the message.
     pub error: Option<String>,
 }
 
@@ -69,7 +73,7 @@ impl Admin {
             topic_list: None,
         };
         let request = Command::request_with(request::GET_CONSUME_STATS, &header);
-        self.fetch_long(addr, request, ConsumeStats::from_json)
+        self.fetch_with_long_timeout(addr, request, ConsumeStats::from_json)
             .await
     }
 
@@ -99,7 +103,7 @@ impl Admin {
     ) -> Result<ConsumeStatsList> {
         let header = GetConsumeStatsInBroker { is_order: ordered };
         let request = Command::request_with(request::GET_BROKER_CONSUME_STATS, &header);
-        self.fetch_long(addr, request, ConsumeStatsList::from_json)
+        self.fetch_with_long_timeout(addr, request, ConsumeStatsList::from_json)
             .await
     }
 
@@ -120,7 +124,7 @@ impl Admin {
             let header = QueryConsumeTimeSpanRequest { topic, group };
             let request = Command::request_with(request::QUERY_CONSUME_TIME_SPAN, &header);
             let part = self
-                .fetch_long(&addr, request, QueryConsumeTimeSpanBody::from_json)
+                .fetch_with_long_timeout(&addr, request, QueryConsumeTimeSpanBody::from_json)
                 .await?;
             all.extend(part.consume_time_span_set);
         }
@@ -147,7 +151,7 @@ impl Admin {
         let set = self.broker_set_of(message).await;
         let mut tracks = Vec::new();
         for group in groups {
-            tracks.push(self.track_with_verdict(message, &set, &group).await);
+            tracks.push(self.track_with_attached_filter(message, &set, &group).await);
         }
         Ok(tracks)
     }
@@ -155,17 +159,17 @@ impl Admin {
     /// Whether this group has consumed the message.
     pub async fn message_track(&self, message: &Delivery, group: &str) -> MessageTrack {
         let set = self.broker_set_of(message).await;
-        self.track_with_verdict(message, &set, group).await
+        self.track_with_attached_filter(message, &set, group).await
     }
 
     /// Tracks the message for one group, and corrects the result by running the group's attached filter on it.
-    async fn track_with_verdict(
+    async fn track_with_attached_filter(
         &self,
         message: &Delivery,
         set: &BrokerSetLookup,
         group: &str,
     ) -> MessageTrack {
-        let (mut state, mut error) = match self.track(message, set, group).await {
+        let (mut state, mut error) = match self.track_by_offsets(message, set, group).await {
             Ok(found) => found,
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {
                 (TrackState::NotOnline, None)
@@ -193,8 +197,9 @@ impl Admin {
         }
     }
 
-    /// Finds the set that stores the message: by the broker name of its queue, as the only set, or by the address in
-    /// its offset id.
+    /// Finds the broker set that stores the message. Tries the broker name of the message's queue first. Failing that,
+    /// takes the only set if there is just one, and otherwise matches the broker address encoded in the message's
+    /// offset id.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
@@ -210,7 +215,7 @@ impl Admin {
     }
 
     /// Derives the state from the group's offsets and subscription. The text explains an `Unknown` state.
-    async fn track(
+    async fn track_by_offsets(
         &self,
         message: &Delivery,
         set: &BrokerSetLookup,
@@ -218,9 +223,9 @@ impl Admin {
     ) -> Result<(TrackState, Option<String>)> {
         let connections = self.consumer_connections(group, None).await?;
         let receive_mode_queues = self.received_queues(group).await?;
-        // Pull consumers manage their own offsets, so their progress is unknown. The reported type alone does not
-        // identify them: the gRPC SDKs' simple consumers report it too, but use receive mode (RocketMQ's POP), in which
-        // single messages are acknowledged.
+        // A pull consumer manages its own offsets, so its progress is unknown. The gRPC SDKs' simple consumers also
+        // report the pull type, but use receive mode. So a group counts as pulling only if it has no queue in receive
+        // mode.
         if receive_mode_queues.is_empty()
             && !matches!(
                 connections.consume_type,
@@ -259,7 +264,7 @@ impl Admin {
                 record.queue_offset(),
             ),
         };
-        // Within the range, only the first message is known to be unacknowledged.
+        // The first message of the range is known to be unacknowledged. A later one may or may not be.
         if in_flight_range.contains(&message_offset) && in_flight_range.start < message_offset {
             let why = "the group receives single messages, and has not acknowledged an earlier one";
             return Ok((TrackState::Unknown, Some(why.to_owned())));

@@ -107,7 +107,8 @@ impl ClusterFilters {
 
     /// Combines the per-broker outcomes of a change. Fails if no broker has applied it.
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
-        // `SideEffects` keeps the returned error from claiming "never sent" if another broker's request was sent.
+        // A "never sent" error tells the caller that nothing has changed. `effects` records whether any broker may have
+        // received its request, so that the one error returned below does not promise that wrongly.
         let effects = SideEffects::of(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
@@ -128,12 +129,13 @@ impl ClusterFilters {
     }
 }
 
-/// Where a change of deployed filters was made. A broker that no name server knows is in neither list.
+/// Which brokers have applied a change of deployed filters. A broker that no name server knows is in neither list.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 #[must_use = "some brokers may have been missed"]
 pub struct FilterChange {
-    /// The version that was deployed, attached, detached or deleted; 0 if all were deleted, and for an expression.
+    /// The version that was deployed, attached, detached or deleted. It is 0 if all versions were deleted, or if the
+    /// filter is an expression, which has no versions.
     pub version: i32,
     /// The names of the brokers that have applied the change.
     pub done: Vec<String>,
@@ -171,7 +173,8 @@ pub async fn until_compiled<F: Future<Output = Result<Command>>>(
 }
 
 impl Admin {
-    /// The versions and attachments of all masters, without failures and log lines. An error if none answers.
+    /// Lists the filter versions and attachments of all masters, omitting the filters' recent failures and log lines.
+    /// Fails if no master answers.
     pub async fn deployed_filters(&self) -> Result<ClusterFilters> {
         let sets = self.cluster_info().await?.broker_addr_table;
         let requests = sets.values().map(|set| async {
@@ -226,7 +229,7 @@ impl Admin {
     pub async fn filter_module(&self, name: &str, version: i32) -> Result<(FilterVersion, Bytes)> {
         let cluster_filters = self.list_filters_checking_access(name, version).await?;
         let (found, broker) = cluster_filters.find_unambiguous(name, version)?;
-        Ok((found.clone(), self.module_at(broker, found).await?))
+        Ok((found.clone(), self.download_module(broker, found).await?))
     }
 
     /// Lists the deployed filters for a caller that needs `name`. Brokers omit other accounts' filters from the list,
@@ -250,13 +253,18 @@ impl Admin {
         Ok(cluster_filters)
     }
 
-    async fn module_at(&self, broker: &BrokerFilters, version: &FilterVersion) -> Result<Bytes> {
+    async fn download_module(
+        &self,
+        broker: &BrokerFilters,
+        version: &FilterVersion,
+    ) -> Result<Bytes> {
         let request = version_request(request::GET_FILTER_MODULE, &version.name, version.version);
         Ok(self.call_long(&broker.addr, request).await?.body)
     }
 
-    /// Stores a module as the next version of a filter. A broker that has a filter server lets it compile the module, for
-    /// which this waits up to ten minutes. A broker without room deletes old versions that are not in use.
+    /// Stores a module as the next version of a filter. If a broker has a filter server (the process that runs
+    /// filters), this waits up to ten minutes for it to compile the module. A broker whose filter storage is full
+    /// deletes old versions that are not in use.
     pub async fn deploy_filter(
         &self,
         name: &str,
@@ -269,12 +277,13 @@ impl Admin {
             .map_or(1, |(newest, _)| newest.version.saturating_add(1));
         let request =
             version_request(request::DEPLOY_FILTER, name, version).with_body(module.into());
-        self.change_all(&cluster_filters, version, |_| vec![request.clone()])
+        self.send_to_all_masters(&cluster_filters, version, |_| vec![request.clone()])
             .await
     }
 
-    /// From now on the group gets only those messages of the topic that the filter keeps. Replaces an earlier attachment, with its
-    /// parameters and its policy. A broker that lacks the version gets it from another one.
+    /// Attaches a filter, so that the group gets only those messages of the topic that the filter keeps. Replaces an
+    /// earlier attachment, including its parameters and its error policy. If a broker lacks the version, this call
+    /// copies it from another broker.
     pub async fn attach_filter(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
         if attachment.expression().is_some() {
             return self.attach_expression(attachment).await;
@@ -295,13 +304,13 @@ impl Admin {
         let lacks = |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
         let mut deploy = version_request(request::DEPLOY_FILTER, &found.name, found.version);
         if cluster_filters.brokers.iter().any(lacks) {
-            deploy = deploy.with_body(self.module_at(source, found).await?);
+            deploy = deploy.with_body(self.download_module(source, found).await?);
         }
         let requests = |broker: &BrokerFilters| match lacks(broker) {
             true => vec![deploy.clone(), attach.clone()],
             false => vec![attach.clone()],
         };
-        self.change_all(&cluster_filters, found.version, requests)
+        self.send_to_all_masters(&cluster_filters, found.version, requests)
             .await
     }
 
@@ -325,7 +334,7 @@ impl Admin {
         cluster_filters.summarize_change(0, join_all(calls).await)
     }
 
-    /// From now on the group gets all messages of the topic again.
+    /// Detaches the filter, so that the group gets all messages of the topic again.
     pub async fn detach_filter(&self, group: &str, topic: &str) -> Result<FilterChange> {
         let cluster_filters = self.deployed_filters().await?;
         let found = cluster_filters
@@ -340,7 +349,7 @@ impl Admin {
         // answer distinguishes a missing permission from a missing attachment.
         let version = found.map_or(0, |found| found.attachment.version);
         let change = self
-            .change_all(&cluster_filters, version, |_| vec![request.clone()])
+            .send_to_all_masters(&cluster_filters, version, |_| vec![request.clone()])
             .await?;
         if found.is_none() {
             let filter = format!("of group {group} for topic {topic}");
@@ -381,11 +390,12 @@ impl Admin {
                 .map(|entry| version_request(request::DELETE_FILTER, name, entry.version))
                 .collect()
         };
-        self.change_all(&cluster_filters, version, requests).await
+        self.send_to_all_masters(&cluster_filters, version, requests)
+            .await
     }
 
     /// Sends each broker its requests in order, and all brokers at the same time.
-    async fn change_all(
+    async fn send_to_all_masters(
         &self,
         cluster_filters: &ClusterFilters,
         version: i32,

@@ -51,28 +51,28 @@ impl Admin {
     /// Corrupt parts of a broker's commit log, which are never returned to consumers (31000).
     pub async fn damaged_records(&self, addr: &str) -> Result<DamagedRecordList> {
         let request = Command::request(request::GET_DAMAGED_RECORDS);
-        self.fetch_long(addr, request, DamagedRecordList::from_json)
+        self.fetch_with_long_timeout(addr, request, DamagedRecordList::from_json)
             .await
     }
 
     /// Members at a broker whose subscription differs from that of their group (31001).
     pub async fn mixed_subscriptions(&self, addr: &str) -> Result<MixedSubscriptions> {
         let request = Command::request(request::GET_MIXED_SUBSCRIPTIONS);
-        self.fetch_long(addr, request, MixedSubscriptions::from_json)
+        self.fetch_with_long_timeout(addr, request, MixedSubscriptions::from_json)
             .await
     }
 
     /// Pulls that wait for messages at a broker (31002).
     pub async fn held_pulls(&self, addr: &str) -> Result<HeldPullList> {
         let request = Command::request(request::GET_HELD_PULLS);
-        self.fetch_long(addr, request, HeldPullList::from_json)
+        self.fetch_with_long_timeout(addr, request, HeldPullList::from_json)
             .await
     }
 
     /// Locks on queues at a broker (31003).
     pub async fn queue_locks(&self, addr: &str) -> Result<QueueLockList> {
         let request = Command::request(request::GET_QUEUE_LOCKS);
-        self.fetch_long(addr, request, QueueLockList::from_json)
+        self.fetch_with_long_timeout(addr, request, QueueLockList::from_json)
             .await
     }
 

@@ -46,7 +46,8 @@ impl Admin {
             _ => return Ok(()),
         };
         let stored = self.full_group(addr, &group.group_name).await;
-        // The group is already written, so a failed read-back must not be reported as "never sent".
+        // The group is already written. Mark a failure of the read-back accordingly, so that the caller does not
+        // conclude that nothing has changed.
         match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
             Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
             _ => Err(unsupported_setting(addr, setting)),
@@ -57,11 +58,11 @@ impl Admin {
     #[doc(hidden)]
     pub async fn full_groups(&self, addr: &str) -> Result<FullGroupTable> {
         let request = Command::request(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-        self.fetch_long(addr, request, FullGroupTable::from_json)
+        self.fetch_with_long_timeout(addr, request, FullGroupTable::from_json)
             .await
     }
 
-    /// One of [`full_groups`](Self::full_groups).
+    /// One group of a broker with the settings of RocketMQ 5, or `None` if it does not exist.
     #[doc(hidden)]
     pub async fn full_group(&self, addr: &str, group: &str) -> Result<Option<FullGroup>> {
         Ok(self
@@ -78,7 +79,8 @@ impl Admin {
         group: &SubscriptionGroupConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        // Once a master has got the change, `track` keeps later errors from claiming "never sent".
+        // Once one master has the change, `track` marks later errors, so that the caller does not conclude that nothing
+        // has changed.
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_group(&addr, group).await)?;
@@ -90,7 +92,7 @@ impl Admin {
     /// All groups of a broker (201).
     pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupWrapper> {
         let request = Command::request(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-        self.fetch_long(addr, request, SubscriptionGroupWrapper::from_json)
+        self.fetch_with_long_timeout(addr, request, SubscriptionGroupWrapper::from_json)
             .await
     }
 

@@ -71,9 +71,15 @@ impl Admin {
         self.get_kv(ORDER_NAMESPACE, topic).await
     }
 
-    /// Sets a topic's order configuration. `whole` replaces it; otherwise only the named brokers are changed.
-    pub async fn set_order_config(&self, topic: &str, value: &str, whole: bool) -> Result<()> {
-        if whole {
+    /// Sets a topic's order configuration. With `replace_all`, `value` replaces it; otherwise only the brokers named in
+    /// `value` are changed.
+    pub async fn set_order_config(
+        &self,
+        topic: &str,
+        value: &str,
+        replace_all: bool,
+    ) -> Result<()> {
+        if replace_all {
             return self.put_kv(ORDER_NAMESPACE, topic, value).await;
         }
         let old = self.order_config(topic).await?.unwrap_or_default();

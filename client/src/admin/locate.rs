@@ -19,7 +19,9 @@ pub async fn locate_at(
     if let Some(topic) = topic {
         request = request.with_ext("topic", topic);
     }
-    admin.fetch_long(addr, request, Locations::from_json).await
+    admin
+        .fetch_with_long_timeout(addr, request, Locations::from_json)
+        .await
 }
 
 /// Removes the record embedded in `location`, which came from the broker at `addr`, and decodes it.

@@ -116,6 +116,7 @@ impl Admin {
         let answer = self.call(addr, request).await?;
         let view =
             MessageView::parse(answer.body).map_err(|error| Error::bad_answer(addr, error))?;
+        // The message was not pulled, so its queue and that queue's offset range are unknown.
         Delivery::new(&self.core.settings, view, None, 0, 0)
             .map_err(|error| Error::bad_answer(addr, error))
     }
@@ -158,13 +159,13 @@ impl Admin {
         self.query(lookup, true).await
     }
 
-    /// Queries one broker for the messages with a key (12). With `unique`, the key is a unique id.
+    /// Queries one broker for the messages with a key (12). With `is_unique_id`, the key is a unique id.
     #[doc(hidden)]
     pub async fn query_at(
         &self,
         addr: &str,
         lookup: MessageLookup<'_>,
-        unique: bool,
+        is_unique_id: bool,
     ) -> Result<Vec<Delivery>> {
         let header = QueryMessageRequest {
             topic: lookup.topic,
@@ -172,7 +173,7 @@ impl Admin {
             max_num: lookup.max,
             begin_timestamp: lookup.begin_ms,
             end_timestamp: lookup.end_ms,
-            unique_key_query: Some(unique),
+            unique_key_query: Some(is_unique_id),
         };
         let request = Command::request_with(request::QUERY_MESSAGE, &header);
         let mut found = match self.call_long(addr, request).await {
@@ -180,7 +181,7 @@ impl Admin {
             answer => self.decode_deliveries(answer?, None, 0, 0)?,
         };
         // Remove hash collisions: the broker's index compares only the hashes of keys.
-        if unique {
+        if is_unique_id {
             found.retain(|message| message.id() == lookup.key);
         } else {
             found.retain(|message| {
@@ -192,11 +193,11 @@ impl Admin {
     }
 
     /// Runs `query_at` at all brokers of the topic, and sorts the results by store time.
-    async fn query(&self, lookup: MessageLookup<'_>, unique: bool) -> Result<Vec<Delivery>> {
+    async fn query(&self, lookup: MessageLookup<'_>, is_unique_id: bool) -> Result<Vec<Delivery>> {
         let brokers = self.brokers_of(lookup.topic).await?;
         let requests = brokers
             .iter()
-            .map(|(_, addr)| self.query_at(addr, lookup, unique));
+            .map(|(_, addr)| self.query_at(addr, lookup, is_unique_id));
         let mut all = Vec::new();
         let mut last_error = None;
         for answer in join_all(requests).await {
@@ -355,7 +356,7 @@ impl Admin {
             broker_name: None,
         };
         let request = Command::request_with(request::CONSUME_MESSAGE_DIRECTLY, &header);
-        self.fetch_long(&addr, request, ConsumeMessageDirectlyResult::from_json)
+        self.fetch_with_long_timeout(&addr, request, ConsumeMessageDirectlyResult::from_json)
             .await
     }
 
@@ -379,7 +380,8 @@ impl Admin {
         self.call(&addr, request).await.map(drop)
     }
 
-    /// Entries of a consume queue at a broker (321). If `group` is given, its filter is tested on them.
+    /// Reads `count` entries of a consume queue at a broker, from `index` on (321). `queue` is the topic and the queue
+    /// id. If `group` is given, its filter is tested on the entries.
     pub async fn consume_queue(
         &self,
         addr: &str,

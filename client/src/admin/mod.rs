@@ -90,7 +90,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// The masters that have made a change for this client while none of their slaves was in sync.
+    /// The masters that have applied an admin change from this client while none of their slaves was in sync, so that
+    /// the change was not replicated.
     #[doc(hidden)]
     pub fn masters_without_slave(&self) -> Vec<String> {
         self.core
@@ -118,8 +119,8 @@ impl Admin {
         self
     }
 
-    /// The addresses of the name servers. If the client connects through a gateway (the proxy's port) and it has
-    /// answered, these are the name servers behind it.
+    /// The addresses of the name servers. A client may connect through a gateway (the proxy's port, which relays
+    /// requests). Once the gateway has answered, this returns the name servers behind it.
     pub fn name_servers(&self) -> Vec<String> {
         let servers = &self.core.name_servers;
         servers
@@ -157,7 +158,12 @@ impl Admin {
     }
 
     /// As [`fetch`](Self::fetch), with the timeout of [`call_long`](Self::call_long).
-    async fn fetch_long<T>(&self, addr: &str, request: Command, read: ReadBody<T>) -> Result<T> {
+    async fn fetch_with_long_timeout<T>(
+        &self,
+        addr: &str,
+        request: Command,
+        read: ReadBody<T>,
+    ) -> Result<T> {
         body_of(addr, &self.call_long(addr, request).await?, read)
     }
 

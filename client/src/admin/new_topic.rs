@@ -30,8 +30,8 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // With a catalog, one running master is enough. Without one, all sets must be up: a set that is down may
-        // already have the topic, and if not, it would never get it.
+        // Fail if a set has no master, unless a catalog and another master can make the change for it. Without a
+        // catalog, that set may already have the topic, and if not, it would never get it.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
@@ -46,11 +46,13 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
-        // The number of sets to await in the route. An existing topic's placement is unknown, so one set is enough.
+        // Create the topic if no master has it, and determine how many sets to await in the route. If the topic already
+        // exists, it is unknown which sets have it, so await only one.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
         } else if clusters_with_catalog.is_empty() {
-            // Once a master has got the change, `SideEffects` keeps later errors from claiming "never sent".
+            // `effects` records that a master has received the request, so that a later error does not tell the caller
+            // that nothing was sent.
             let mut effects = SideEffects::None;
             for (_, addr) in &masters {
                 effects.track(self.create_topic(addr, &config).await)?;
@@ -60,18 +62,20 @@ impl Admin {
             self.create_in_catalog(&masters, &config).await?
         };
         let routed = self.wait_for_route(topic, expected_sets.max(1)).await;
+        // The topic may have been created by now, so mark any error as having possible side effects.
         routed.map_err(|error| SideEffects::Possible.wrap_error(error))
     }
 
-    /// Asks the masters whether the topic exists, because a name server that has just started may not know it yet.
+    /// Asks the masters (pairs of broker name and address) whether the topic exists, because a name server that has
+    /// just started may not know it yet.
     async fn any_has_topic(&self, masters: &[(String, String)], topic: &str) -> Result<bool> {
         let request =
             Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic });
         for (_, addr) in masters {
             match self.call(addr, request.clone()).await {
                 Ok(_) => return Ok(true),
-                // Treat a plain refusal as "not found". RocketMQ 4 also refuses, as it lacks this request, and so does
-                // a broker if the account may create topics but not read them.
+                // A refusal without a specific kind counts as "not found". That also covers RocketMQ 4, which lacks
+                // this request, and an account that may create topics but not read them.
                 Err(error @ Error::Refused { .. }) if error.refusal_kind().is_none() => {}
                 Err(error) => return Err(error),
             }

@@ -246,7 +246,7 @@ impl Admin {
         };
         let request = Command::request_with(request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &header);
         let found = self
-            .fetch_long(&addr, request, GetConsumerStatusBody::from_json)
+            .fetch_with_long_timeout(&addr, request, GetConsumerStatusBody::from_json)
             .await?;
         Ok(found.consumer_table)
     }
@@ -312,7 +312,7 @@ impl Admin {
     /// Offsets of all groups at a broker (43).
     pub async fn all_consumer_offsets(&self, addr: &str) -> Result<ConsumerOffsetWrapper> {
         let request = Command::request(request::GET_ALL_CONSUMER_OFFSET);
-        self.fetch_long(addr, request, ConsumerOffsetWrapper::from_json)
+        self.fetch_with_long_timeout(addr, request, ConsumerOffsetWrapper::from_json)
             .await
     }
 

@@ -14,6 +14,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Remains> {
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());
-        self.fetch_long(addr, request, Remains::from_json).await
+        self.fetch_with_long_timeout(addr, request, Remains::from_json)
+            .await
     }
 }

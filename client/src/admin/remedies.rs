@@ -35,7 +35,7 @@ impl Admin {
         group: &str,
         offsets: &[Range<i64>],
     ) -> Result<i64> {
-        self.handle_dead_letters(addr, group, offsets, true).await
+        self.replay_or_discard(addr, group, offsets, true).await
     }
 
     /// Marks [open dead letters](Self::open_dead_letters) as handled (31006). Returns how many were still open.
@@ -45,10 +45,11 @@ impl Admin {
         group: &str,
         offsets: &[Range<i64>],
     ) -> Result<i64> {
-        self.handle_dead_letters(addr, group, offsets, false).await
+        self.replay_or_discard(addr, group, offsets, false).await
     }
 
-    async fn handle_dead_letters(
+    /// Replays the dead letters if `replay` is set, and discards them otherwise. Returns how many were still open.
+    async fn replay_or_discard(
         &self,
         addr: &str,
         group: &str,
@@ -77,7 +78,8 @@ impl Admin {
         self.move_in_queue(group, queue, (from, to), false).await
     }
 
-    /// As [`move_queue_offset`](Self::move_queue_offset), past the message at `offset`, which becomes a dead letter of the group.
+    /// Makes the message at `offset` a dead letter of the group, and moves the group past it as
+    /// [`move_queue_offset`](Self::move_queue_offset) does.
     pub async fn move_to_dead_letters(
         &self,
         group: &str,
@@ -88,6 +90,7 @@ impl Admin {
             .await
     }
 
+    /// Moves the group's offset. If `dead_letter` is set, the message at `from` becomes a dead letter.
     async fn move_in_queue(
         &self,
         group: &str,

@@ -21,8 +21,8 @@ use crate::error::Result;
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Admin {
-    /// Removes a topic's messages at a master, or those that were stored before a time (31070). Groups and queue offsets stay.
-    /// Returns how many messages were removed.
+    /// Removes a topic's messages at a master: all of them, or those stored before `before_ms` (31070). Consumer groups
+    /// are kept, and queue offsets do not restart at 0. Returns how many messages were removed.
     pub async fn purge_topic(
         &self,
         addr: &str,
@@ -46,7 +46,8 @@ impl Admin {
         self.fetch(addr, request, ArchiveStatus::from_json).await
     }
 
-    /// Lets a broker read and check every segment of its archive, or of one topic (31072).
+    /// Makes a broker read and check every segment (stored object) of its archive, or of one topic (31072). The broker
+    /// answers in pages, which are summed up.
     pub async fn verify_archive(&self, addr: &str, topic: Option<&str>) -> Result<ArchiveCheck> {
         let mut total = ArchiveCheck::default();
         loop {
@@ -54,14 +55,14 @@ impl Admin {
             fields.topic = topic;
             fields.after = total.next.as_deref();
             let request = Command::request_with(request::VERIFY_ARCHIVE, &fields);
-            let part = self
+            let page = self
                 .fetch_archive(addr, request, ArchiveCheck::from_json)
                 .await?;
-            total.segments = total.segments.saturating_add(part.segments);
-            total.messages = total.messages.saturating_add(part.messages);
-            total.bytes = total.bytes.saturating_add(part.bytes);
-            total.faults.extend(part.faults);
-            total.next = part.next;
+            total.segments = total.segments.saturating_add(page.segments);
+            total.messages = total.messages.saturating_add(page.messages);
+            total.bytes = total.bytes.saturating_add(page.bytes);
+            total.faults.extend(page.faults);
+            total.next = page.next;
             if total.next.is_none() {
                 return Ok(total);
             }
@@ -78,7 +79,7 @@ impl Admin {
             .await
     }
 
-    /// The objects in a broker's archive that it does not use (31074).
+    /// Lists the *orphans* of a broker's archive: stored objects that the broker does not use (31074).
     pub async fn archive_orphans(&self, addr: &str) -> Result<ArchiveOrphans> {
         let request = Command::request(request::FIND_ARCHIVE_ORPHANS);
         self.fetch_archive(addr, request, ArchiveOrphans::from_json)
@@ -116,9 +117,15 @@ impl Admin {
             .await
     }
 
-    /// Sends an archive request with a long timeout, even in a dry run, and parses the answer.
-    async fn fetch_archive<T>(&self, addr: &str, request: Command, read: ReadBody<T>) -> Result<T> {
+    /// Sends an archive request with a long timeout, and parses the answer. It sends even in a dry run, so a caller
+    /// that changes something must check for a dry run first.
+    async fn fetch_archive<T>(
+        &self,
+        addr: &str,
+        request: Command,
+        parse: ReadBody<T>,
+    ) -> Result<T> {
         let timeout = self.timeout.max(ARCHIVE_TIMEOUT);
-        body_of(addr, &self.core.call(addr, request, timeout).await?, read)
+        body_of(addr, &self.core.call(addr, request, timeout).await?, parse)
     }
 }

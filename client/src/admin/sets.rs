@@ -41,7 +41,8 @@ impl Admin {
     /// A master's local settings in the form of catalog entries, and its copy of the catalog (31111).
     pub async fn settings_of_set(&self, addr: &str) -> Result<SetSettings> {
         let request = Command::request(request::GET_SET_SETTINGS);
-        self.fetch_long(addr, request, SetSettings::from_json).await
+        self.fetch_with_long_timeout(addr, request, SetSettings::from_json)
+            .await
     }
 
     /// A topic's entry in a broker's copy of the catalog.

@@ -51,7 +51,7 @@ impl Admin {
             };
             let request = Command::request_with(request::GET_WAITING_MESSAGES, &header);
             let list = self
-                .fetch_long(addr, request, WaitingMessageList::from_json)
+                .fetch_with_long_timeout(addr, request, WaitingMessageList::from_json)
                 .await?;
             cursor = list.last_timestamp.zip(list.last_offset);
             messages.extend(list.messages);

@@ -1,5 +1,8 @@
 //! Admin requests that create, delete and list topics, and read the offset ranges of their queues. A "full" topic
 //! includes the attributes added by RocketMQ 5. Numbers in parentheses are request codes.
+//!
+//! An error tells the caller whether the request was never sent, and so changed nothing. In an operation with several
+//! requests, `SideEffects` removes that claim once an earlier request may have taken effect.
 
 use std::collections::BTreeSet;
 
@@ -45,8 +48,9 @@ impl Admin {
         self.send_topic(addr, topic, None).await
     }
 
-    /// As [`create_topic`](Self::create_topic), and changes attributes: `+key=value` or `-key`, separated by commas. Returns all
-    /// attributes of the topic. Fails if the broker has dropped one, as those before RocketMQ 5 do.
+    /// As [`create_topic`](Self::create_topic), and changes attributes: `+key=value` or `-key`, separated by commas.
+    /// Returns all attributes of the topic. Fails if the broker did not store an added attribute; brokers before
+    /// RocketMQ 5 ignore them.
     #[doc(hidden)]
     pub async fn create_topic_with(
         &self,
@@ -60,8 +64,7 @@ impl Admin {
         if self.dry_run_log.is_some() {
             return Ok(Attributes::new());
         }
-        // Read the topic back, to verify that the added attributes were stored. `wrap_error` keeps a failure here from
-        // claiming that the change was never sent.
+        // Read the topic back, to verify that the added attributes were stored.
         let stored = self
             .full_topics(addr)
             .await
@@ -78,7 +81,8 @@ impl Admin {
         }
     }
 
-    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if the broker has dropped them.
+    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if there are any and the broker
+    /// does not support attributes.
     #[doc(hidden)]
     pub async fn create_full_topic(&self, addr: &str, topic: &FullTopic) -> Result<()> {
         let attributes = topic.extras.attributes.iter().flatten();
@@ -122,7 +126,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn full_topics(&self, addr: &str) -> Result<FullTopicTable> {
         let request = Command::request(request::GET_ALL_TOPIC_CONFIG);
-        self.fetch_long(addr, request, FullTopicTable::from_json)
+        self.fetch_with_long_timeout(addr, request, FullTopicTable::from_json)
             .await
     }
 
@@ -145,7 +149,6 @@ impl Admin {
         topic: &TopicConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
-        // Once a master has got the change, `track` keeps later errors from claiming "never sent".
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_topic(&addr, topic).await)?;
@@ -230,12 +233,12 @@ impl Admin {
         .await
     }
 
-    /// Topics that have RocketMQ's "unit" system flag (311).
+    /// Topics flagged for RocketMQ's unit mode, in which a deployment is partitioned into units (311).
     pub async fn unit_topics(&self) -> Result<Vec<String>> {
         self.topic_list(request::GET_UNIT_TOPIC_LIST).await
     }
 
-    /// Topics with a unit subscription (312).
+    /// Topics that a consumer in RocketMQ's unit mode subscribes to (312).
     pub async fn unit_subscribed_topics(&self) -> Result<Vec<String>> {
         self.topic_list(request::GET_HAS_UNIT_SUB_TOPIC_LIST).await
     }
@@ -265,7 +268,7 @@ impl Admin {
             .topic_list)
     }
 
-    /// The topics that a broker needs itself (305).
+    /// A broker's internal topics (305).
     pub async fn system_topics_of_broker(&self, addr: &str) -> Result<Vec<String>> {
         let request = Command::request(request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER);
         let found = self.fetch(addr, request, TopicList::from_json).await?;
@@ -275,7 +278,7 @@ impl Admin {
     /// All topics of a broker with their settings (21).
     pub async fn topic_configs(&self, addr: &str) -> Result<TopicConfigWrapper> {
         let request = Command::request(request::GET_ALL_TOPIC_CONFIG);
-        self.fetch_long(addr, request, TopicConfigWrapper::from_json)
+        self.fetch_with_long_timeout(addr, request, TopicConfigWrapper::from_json)
             .await
     }
 

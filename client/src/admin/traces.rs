@@ -1,5 +1,5 @@
-//! The trace of a message (`TraceDataEncoder` of RocketMQ 4.9.8): who sent it, who consumed it, and how long that
-//! took.
+//! Reads the trace of a message: who sent it, who consumed it, and how long that took. Clients publish such events as
+//! text records, batched into "trace messages" on a trace topic (`TraceDataEncoder` of RocketMQ 4.9.8).
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub struct SendTrace {
 }
 
 impl SendTrace {
-    /// The record of this send in a trace message, for the message with this id.
+    /// Encodes this send as a trace record. `id` is the message's unique id, and `offset_id` the id that the broker
+    /// assigned.
     pub fn record(&self, id: &str, offset_id: &str, body_length: usize) -> String {
         let fields: [&dyn std::fmt::Display; 14] = [
             &"Pub",
@@ -51,7 +52,7 @@ impl SendTrace {
             &self.store_host,
             &body_length,
             &self.cost_ms,
-            // A normal message.
+            // The message type; 0 is a normal message.
             &0,
             &offset_id,
             &self.success,
@@ -123,8 +124,8 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
             // the start and end of a handler call. The guards compare the message id.
             match text(0) {
                 "Pub" if text(5) == id => {
-                    // Field 13 is the success flag. It is read by position, because later versions append further
-                    // fields.
+                    // Field 13 is the success flag. It is not always the last field, because later RocketMQ versions
+                    // append others.
                     let success = text(13) != "false";
                     trace.sends.push(SendTrace {
                         group: text(3).to_owned(),

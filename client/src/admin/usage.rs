@@ -12,13 +12,15 @@ use crate::error::Result;
 /// The lag of groups at a broker (31140).
 pub async fn group_lags(admin: &Admin, addr: &str, query: &LagQuery) -> Result<LagReport> {
     let request = Command::request(request::GET_GROUP_LAGS).with_body(query.to_wire());
-    admin.fetch_long(addr, request, LagReport::from_json).await
+    admin
+        .fetch_with_long_timeout(addr, request, LagReport::from_json)
+        .await
 }
 
 /// The sizes of topics at a broker (31141).
 pub async fn topic_usage(admin: &Admin, addr: &str, query: &UsageQuery) -> Result<UsageReport> {
     let request = Command::request(request::GET_TOPIC_USAGE).with_body(query.to_wire());
     admin
-        .fetch_long(addr, request, UsageReport::from_json)
+        .fetch_with_long_timeout(addr, request, UsageReport::from_json)
         .await
 }

@@ -1,6 +1,9 @@
-//! Admin requests for the users and policies of ACL 2.0. A change made at any member of a mini-MQ broker set (a master
-//! and its slaves) reaches the whole set. With RocketMQ, and mini-MQ up to 0.1.3, it must be made at every master and
-//! slave. Numbers in parentheses are request codes.
+//! Admin requests for ACL 2.0, RocketMQ 5's access control. A *subject* (a user, written `User:NAME`) has *policies*,
+//! whose *entries* each allow or deny actions on one resource. `addr` is a broker's address, and numbers in parentheses
+//! are request codes.
+//!
+//! A change made at any member of a mini-MQ broker set (a master and its slaves) reaches the whole set. With RocketMQ,
+//! and mini-MQ up to 0.1.3, it must be made at every master and slave.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{AccessVerdict, AclInfo, UserInfo};
@@ -73,7 +76,8 @@ impl Admin {
             .unwrap_or_default())
     }
 
-    /// All users with their passwords, for a copy to another broker (3005). It needs a Super user.
+    /// All users with their passwords, for copying them to another broker (3005). The caller must be a user of type
+    /// `Super`.
     pub async fn users_with_passwords(&self, addr: &str) -> Result<Vec<UserInfo>> {
         let mut header = ListUsersRequest::default();
         header.reveal = Some(REVEAL_PASSWORDS);
@@ -141,8 +145,9 @@ impl Admin {
             .unwrap_or_default())
     }
 
-    /// Whether a user or account may take an action such as `Pub` on a resource such as `Topic:Orders`, and by which rule
-    /// (31050). Rules with addresses count only with a `source_ip`.
+    /// Whether a user, or an account of `plain_acl.yml`, may take an action such as `Pub` on a resource such as
+    /// `Topic:Orders`, and by which rule (31050). Rules that are limited to client addresses apply only if `source_ip`
+    /// is given.
     pub async fn check_access(
         &self,
         addr: &str,

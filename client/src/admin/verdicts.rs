@@ -33,8 +33,8 @@ impl FilterVerdict {
 }
 
 impl Admin {
-    /// Runs the group's filter on a message stored in the broker set `set`. `None` if the group has no filter for the
-    /// message.
+    /// Runs the group's filter on a message. `set` is the result of looking up the broker set (a master and its slaves)
+    /// that stores the message. `None` if the group has no filter for the message.
     pub(super) async fn filter_verdict(
         &self,
         message: &Delivery,
@@ -108,7 +108,7 @@ impl Admin {
             ),
         };
         let explanation = format!("the group's filter {} {action}", attachment.filter());
-        // The group may have passed the message before this filter was attached.
+        // The filter was attached after the message was stored, so the group may have consumed the message without it.
         if attachment.attached_timestamp > message.stored_ms() {
             let verdict = FilterVerdict::uncertain(format!(
                 "{explanation}. It was attached after the message was stored, so the group may have passed the message before"
