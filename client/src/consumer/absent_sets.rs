@@ -35,8 +35,9 @@ impl TopicBrokerSets {
                     topic: topic.to_owned(),
                     broker_name: set.clone(),
                 };
-                *presence =
-                    Presence::Absent(health.group_problem(part, &Error::broker_not_found(set)));
+                *presence = Presence::Absent(
+                    health.report_group_problem(part, &Error::broker_not_found(set)),
+                );
             }
         }
         sets.extend(

@@ -19,7 +19,8 @@ use crate::rebalance::Allocation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Periodically asks the name servers whether the sets that have left a route are still down. Never returns.
+/// Periodically asks the name servers about the sets that have left a route, and clears the health problem of each that
+/// they do not consider down. `membership` is the consumer's shared state. Never returns.
 pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     let core = &membership.core;
     let admin = Admin::new(core.clone());
@@ -39,14 +40,14 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     }
 }
 
-/// Periodically reports the topics to which the members subscribe differently. Only for consumers that share messages
-/// with their group. Never returns.
+/// Periodically reports, as health problems, the topics to which the group's members subscribe differently. Not for
+/// broadcasting consumers. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
-        // A problem is reported for as long as its indicator lives. Indicators not moved back to `problems` are
-        // dropped, which resolves theirs.
+        // The map holds one health indicator per affected topic, and dropping an indicator clears its problem. So those
+        // that are not moved back into `problems` are cleared at the end of this round.
         let mut previous_problems = std::mem::take(&mut problems);
         for topic in membership
             .topics()
@@ -68,7 +69,7 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
             };
             let part = ConsumerPart::Topic(topic.clone());
             let indicator =
-                existing.unwrap_or_else(|| membership.health.group_problem(part, &error));
+                existing.unwrap_or_else(|| membership.health.report_group_problem(part, &error));
             indicator.report_failure(&error);
             problems.insert(topic, indicator);
         }
@@ -98,8 +99,8 @@ async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option
     Some(
         match answer.ext.get(MISMATCH_FIELD).and_then(Mismatch::from_name) {
             Some(Mismatch::Filters) => true,
-            // A member without the topic does harm only if it gets a share of the queues. There are no shares in
-            // receive mode (RocketMQ's POP) or with a fixed allocation.
+            // Some member does not subscribe to this topic. Rebalancing still assigns it some of the topic's queues,
+            // which nobody then reads. That cannot happen in receive mode (RocketMQ's POP) or with a fixed allocation.
             Some(Mismatch::Topics) => {
                 settings.receiving.is_none() && !matches!(settings.allocation, Allocation::Fixed(_))
             }

@@ -37,7 +37,9 @@ pub(super) struct Handler {
 
 /// The result of one handler call.
 pub(super) struct HandlerResult {
+    /// For each message, whether it is done or is to be retried.
     pub(super) outcomes: Outcomes,
+    /// How the call as a whole ended.
     pub(super) end: HandlerEnd,
     pub(super) elapsed: Duration,
 }
@@ -52,7 +54,7 @@ impl Handler {
         })
     }
 
-    pub(super) async fn permit(&self) -> OwnedSemaphorePermit {
+    pub(super) async fn acquire_permit(&self) -> OwnedSemaphorePermit {
         self.permits
             .clone()
             .acquire_owned()
@@ -74,14 +76,14 @@ impl Handler {
         } = &*self.membership;
         let started = Instant::now();
         let hook_scope = HookScope::begin(&self.membership, queue, deliveries);
-        // Records the reason in each message, and returns the retry outcome. An ordered queue pauses for `suspend`
-        // first.
-        let retry = |why: String| {
+        // Attaches the reason to each message, and returns the outcome that retries them all. An ordered consumer
+        // retries after the pause `settings.suspend`.
+        let retry_all = |why: String| {
             deliveries
                 .iter()
                 .for_each(|delivery| delivery.explain(&why));
             Outcomes::All(if settings.is_ordered {
-                Outcome::retry_after(settings.suspend)
+                Outcome::retry_after(settings.suspend_time)
             } else {
                 Outcome::Retry
             })
@@ -104,17 +106,17 @@ impl Handler {
                 )
             }
             Ok(None) => {
-                let time = settings.handler_timeout();
-                tracing::warn!(%queue, group, "the handler took longer than {time:?} and was stopped; the message is delivered again");
+                let timeout = settings.handler_timeout();
+                tracing::warn!(%queue, group, "the handler took longer than {timeout:?} and was stopped; the message is delivered again");
                 (
-                    retry(format!("the handler took longer than {time:?}")),
+                    retry_all(format!("the handler took longer than {timeout:?}")),
                     HandlerEnd::TimedOut,
                 )
             }
             Err(panic) => {
                 tracing::error!(%queue, group, %panic, "the handler panicked; the message is delivered again");
                 (
-                    retry(format!("the handler panicked: {panic}")),
+                    retry_all(format!("the handler panicked: {panic}")),
                     HandlerEnd::Panicked,
                 )
             }
@@ -131,10 +133,10 @@ impl Handler {
 
     /// Runs the handler. Returns `Ok(None)` if it timed out, and `Err` with the panic message if it panicked.
     async fn run(&self, deliveries: Vec<Delivery>) -> Result<Option<Outcomes>, String> {
-        let time = self.membership.settings.handler_timeout();
+        let timeout = self.membership.settings.handler_timeout();
         // Create and drop the handler's future inside `catch_unwind`, because both steps can panic too.
         let running = async {
-            tokio::time::timeout(time, (self.function)(deliveries))
+            tokio::time::timeout(timeout, (self.function)(deliveries))
                 .await
                 .ok()
         };
@@ -149,7 +151,7 @@ impl Handler {
         &self,
         delivery: Delivery,
     ) -> ConsumeMessageDirectlyResult {
-        let _permit = self.permit().await;
+        let _permit = self.acquire_permit().await;
         let started = Instant::now();
         let (result, remark) = match self.run(vec![delivery]).await {
             Ok(Some(outcomes)) if outcomes.get(0) == Outcome::Done => {

@@ -40,10 +40,10 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first lost commit (an offset that could not be stored, so that messages are redelivered) that no call has
-    /// returned yet.
+    /// The first lost commit (an offset that could not be stored, so that messages are redelivered) that
+    /// `check_commits` has not returned yet.
     lost_commit: Option<Error>,
-    /// `None` before the first reader, and after the last event.
+    /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,
 }
 
@@ -53,12 +53,12 @@ struct FailingPart {
     scope: ProblemScope,
 }
 
-/// Whether a problem affects this member or the whole group.
+/// Whether a problem affects only this consumer or its whole group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ProblemScope {
     Member,
-    /// A group problem never makes a member unready. Otherwise new members could not replace the old ones in a rolling
-    /// deployment.
+    /// A group problem makes a consumer `Degraded`, never `Failing`. Otherwise no new consumer would become ready, and
+    /// a rolling deployment could not replace the old ones.
     Group,
 }
 
@@ -164,7 +164,7 @@ impl Health {
     }
 
     /// Reports a problem that makes the whole group miss messages. It lasts until the returned indicator is dropped.
-    pub(super) fn group_problem(
+    pub(super) fn report_group_problem(
         self: &Arc<Self>,
         part: ConsumerPart,
         error: &Error,
@@ -176,19 +176,19 @@ impl Health {
     }
 
     /// Call this once the initial indicators are registered. A consumer without any indicator becomes ready here.
-    pub(super) fn started(&self) {
+    pub(super) fn mark_started(&self) {
         self.change(|_| ());
     }
 
     /// Enters `Stopping`. Forgets any earlier lost commit, so that `stop` reports only commits lost while stopping.
-    pub(super) fn stopping(&self) {
+    pub(super) fn mark_stopping(&self) {
         self.change(|inner| {
             inner.lost_commit = None;
             inner.set_state(ConsumerState::Stopping);
         });
     }
 
-    pub(super) fn stopped(&self) {
+    pub(super) fn mark_stopped(&self) {
         self.change(|inner| {
             inner.set_state(ConsumerState::Stopped);
             inner.failing.clear();
@@ -294,7 +294,8 @@ impl HealthIndicator {
         if self.is_healthy() {
             return;
         }
-        // A topic part only finds queues, and the retry topic carries no new messages, so neither counts as delivering.
+        // A `Topic` part only stands for looking up the topic's queues, and the retry topic carries no new messages, so
+        // neither counts as delivering.
         let delivers = match &self.part {
             ConsumerPart::Topic(_) => false,
             ConsumerPart::Queue(MessageQueue { topic, .. })
@@ -324,7 +325,7 @@ impl HealthIndicator {
                     .as_ref()
                     .map_or_else(SystemTime::now, |previous| previous.problem.since),
             };
-            let is_logged = previous.is_some() || !error.is_retryable();
+            let deserves_warning = previous.is_some() || !error.is_retryable();
             let previous_of_same_kind =
                 previous.filter(|previous| previous.problem.error.kind() == error.kind());
             if previous_of_same_kind.is_none() {
@@ -334,12 +335,12 @@ impl HealthIndicator {
                 self.id,
                 FailingPart {
                     problem,
-                    is_logged,
+                    is_logged: deserves_warning,
                     scope: self.scope,
                 },
             );
             // Warn unless this kind of error has already been logged.
-            is_logged && !previous_of_same_kind.is_some_and(|previous| previous.is_logged)
+            deserves_warning && !previous_of_same_kind.is_some_and(|previous| previous.is_logged)
         });
         if must_warn {
             tracing::warn!(group = self.health.group, %error, "{} is held up; the consumer keeps trying", self.part);

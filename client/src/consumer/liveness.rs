@@ -39,14 +39,15 @@ pub(super) struct LongPoll<'a> {
     pub(super) indicator: &'a HealthIndicator,
 }
 
-pub(super) struct Liveness {
+/// Runs one probe task for each server at which a consumer has long polls.
+pub(super) struct LivenessMonitor {
     core: Arc<Core>,
     stopped: CancellationToken,
     /// By address: the probe error while the server is unresponsive, otherwise `None`.
     servers: Mutex<HashMap<String, watch::Sender<Option<Error>>>>,
 }
 
-impl Liveness {
+impl LivenessMonitor {
     pub(super) fn new(core: Arc<Core>, stopped: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             core,
@@ -62,8 +63,9 @@ impl Liveness {
             .is_some_and(|probe_error| probe_error.borrow().is_some())
     }
 
-    /// Sends a long poll, and keeps its health indicator up to date while it waits. Returns `None` if the server is
-    /// unresponsive and `has_alternative` returns true.
+    /// Sends a long poll, and keeps its health indicator up to date while it waits. `has_alternative` says whether
+    /// another server could serve the poll. If so, and this server is unresponsive, gives up the poll and returns
+    /// `None`.
     pub(super) async fn call(
         self: &Arc<Self>,
         poll: LongPoll<'_>,
@@ -90,9 +92,10 @@ impl Liveness {
     /// Mirrors the server's probe results in the poll's indicator, until the poll can fail over.
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
-        // Whether a successful probe may mark the poll as healthy. Not for a request without a hold time: its own
-        // answer is due at once, and a probe could overtake it.
-        let mut is_probe_enough = !poll.hold.is_zero();
+        // Whether a successful probe may mark the poll as healthy. A held poll can stay unanswered for long, so a probe
+        // is the only evidence. A poll without a hold time is answered at once, so wait for that answer: it may be a
+        // refusal that arrives after the probe's answer.
+        let mut probe_may_mark_healthy = !poll.hold.is_zero();
         loop {
             let error = probe_error.borrow_and_update().clone();
             match error {
@@ -100,14 +103,14 @@ impl Liveness {
                 Some(error) => {
                     // If the indicator was healthy until the server hung, a successful probe is enough to clear the
                     // problem.
-                    is_probe_enough |= poll.indicator.is_healthy();
+                    probe_may_mark_healthy |= poll.indicator.is_healthy();
                     poll.indicator.report_failure(&error);
                     self.core.refresh_route_after_error(poll.topic).await;
                     _ = timeout(FAILOVER_CHECK_INTERVAL, probe_error.changed()).await;
                 }
                 None => tokio::select! {
                     _ = probe_error.changed() => {}
-                    () = self.confirm_accepted(poll), if is_probe_enough && !poll.indicator.is_healthy() => {}
+                    () = self.confirm_accepted(poll), if probe_may_mark_healthy && !poll.indicator.is_healthy() => {}
                 },
             }
         }
@@ -117,8 +120,8 @@ impl Liveness {
     /// long poll, has accepted that poll.
     async fn confirm_accepted(&self, poll: LongPoll<'_>) {
         if poll.indicator.is_failing() {
-            // Some refusals take a moment to arrive. Wait for them, so that the problem does not flap with each
-            // attempt.
+            // The previous poll failed, and this one may be refused too. Give its refusal time to arrive; otherwise the
+            // indicator would flap between healthy and failing with each attempt.
             sleep(PROBE_INTERVAL).await;
         }
         match self.probe(poll.addr, poll.topic).await {
@@ -143,29 +146,30 @@ impl Liveness {
     /// The probe task of one server. Ends when no long poll waits there, unless the server is unresponsive and still in
     /// the route.
     async fn keep_probing(self: Arc<Self>, addr: String, topic: String) {
-        let received = || {
+        let received_bytes = || {
             self.core
                 .remoting
                 .connection(&addr)
                 .map(|connection| connection.received_bytes())
         };
         loop {
-            let before = received();
+            let before = received_bytes();
             // The server is quiet if no bytes have arrived during this round. Only a quiet server is probed, and a
             // failed probe counts only if it is still quiet: on a slow network, the probe's answer may wait behind
             // large answers.
-            let is_quiet = || received().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
+            let is_quiet =
+                || received_bytes().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
             sleep(PROBE_INTERVAL).await;
             let error = match is_quiet() {
                 true => self.probe(&addr, &topic).await.err().filter(|_| is_quiet()),
                 false => None,
             };
             // Long polls avoid an unresponsive server, so only further probes can detect its recovery.
-            let is_avoided = error.is_some() && self.is_in_route(&addr, &topic);
+            let awaits_recovery = error.is_some() && self.is_in_route(&addr, &topic);
             let mut servers = self.servers.lock();
             let probe_error = &servers[&addr];
             // The channel is closed when no long poll subscribes to it.
-            if probe_error.is_closed() && !is_avoided {
+            if probe_error.is_closed() && !awaits_recovery {
                 servers.remove(&addr);
                 return;
             }
@@ -179,7 +183,8 @@ impl Liveness {
         }
     }
 
-    /// Any answer is a sign of life, even that of a filter server, which does not know the request.
+    /// Sends a cheap request. Any answer counts as success, including the "unsupported request" error of a filter
+    /// server (a process that filters messages on behalf of a broker).
     async fn probe(&self, addr: &str, topic: &str) -> Result<()> {
         let header = GetMinOffsetRequest {
             topic,

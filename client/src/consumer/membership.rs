@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::absent_sets::TopicBrokerSets;
 use super::budget::MemoryBudget;
 use super::health::{Health, HealthIndicator};
-use super::liveness::Liveness;
+use super::liveness::LivenessMonitor;
 use super::settings::Settings;
 use super::stats::Stats;
 use super::status::{ConsumerPart, ConsumerStatus};
@@ -24,6 +24,7 @@ use crate::filter::Subscription;
 use crate::route::Route;
 
 pub(super) struct Membership {
+    /// The client's connections and routes, which all its producers and consumers share.
     pub(super) core: Arc<Core>,
     /// The group name. Like all names inside the consumer, it includes the client's namespace.
     pub(super) group: String,
@@ -36,7 +37,7 @@ pub(super) struct Membership {
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) health: Arc<Health>,
     /// Detects servers that hang during long polls.
-    pub(super) liveness: Arc<Liveness>,
+    pub(super) liveness: Arc<LivenessMonitor>,
     pub(super) stats: Stats,
     /// Cancelled when the consumer begins to stop.
     pub(super) stopping: CancellationToken,
@@ -47,6 +48,7 @@ pub(super) struct Membership {
 #[derive(Clone)]
 pub(super) struct SubscribedTopic {
     pub(super) subscription: Arc<Subscription>,
+    /// This topic's entry in the consumer's health status.
     pub(super) indicator: Arc<HealthIndicator>,
     /// The broker sets (each a master and its slaves) seen in the topic's route.
     pub(super) broker_sets: Arc<TopicBrokerSets>,
@@ -61,8 +63,9 @@ impl SubscribedTopic {
         self.name().starts_with(name::RETRY_PREFIX)
     }
 
-    /// Reports the broker sets that have left the topic's route. Skips the retry topic: every broker that knows the
-    /// group has it, so its route says nothing about missing messages.
+    /// Remembers the broker sets in the topic's route, and reports to `health` those that have left it, since their
+    /// messages cannot be read. Skips the retry topic: every broker that knows the group has that topic, even without
+    /// messages.
     pub(super) fn record_route(&self, route: &Route, health: &Arc<Health>) {
         if !self.is_retry_topic() {
             self.broker_sets.record_route(self.name(), route, health);
@@ -90,7 +93,7 @@ impl Membership {
             suspended: watch::Sender::new(false),
             budget: MemoryBudget::new(settings.limits.bytes),
             health: Health::new(group.clone()),
-            liveness: Liveness::new(core.clone(), stopped.clone()),
+            liveness: LivenessMonitor::new(core.clone(), stopped.clone()),
             stats: Stats::default(),
             stopping: CancellationToken::new(),
             stopped,
@@ -100,7 +103,7 @@ impl Membership {
         })
     }
 
-    /// Starts a task that ends when the stop begins.
+    /// Spawns a task that is cancelled when the consumer begins to stop.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.core
             .runtime
@@ -171,8 +174,8 @@ impl Membership {
         self.topics.write().remove(topic);
     }
 
-    /// Has a filter checked by the server that will run it: an SQL expression by a broker, a module by the filter
-    /// servers. If no server answers, the filter is accepted.
+    /// Asks the server that will run a filter to validate it: a broker for an SQL expression, the filter servers for a
+    /// WebAssembly module. If no server answers, the filter is accepted.
     pub(super) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
         // Only a WebAssembly filter has an upload.
         if let Some(upload) = subscription.filter_upload(&self.group) {
@@ -205,7 +208,7 @@ impl Membership {
             .await
         {
             Err(refused @ Error::Refused { .. }) => Err(refused),
-            // If the broker cannot be reached now, it will refuse the pull later.
+            // Accepted, or the broker is unreachable. An invalid expression is then refused at the first pull.
             _ => Ok(()),
         }
     }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use minimq_protocol::header::error_text;
 
 thread_local! {
-    /// The text of the handler error that was last converted on this thread. Results become outcomes through `From`,
-    /// and the public outcome types cannot gain a field for the text, so the conversion passes it to the consumer here.
+    /// The text of the last handler error that was converted to an outcome on this thread. The conversion is a `From`
+    /// impl, and adding a field to the public outcome types would break the API. So the conversion leaves the text here
+    /// for the consumer to pick up.
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
@@ -40,8 +41,9 @@ pub enum Outcome {
 const SECONDS_CODE_BASE: u128 = 1 << 29;
 
 impl Outcome {
-    /// Deliver it again after this time, not earlier. It counts as an attempt, as any retry does. If the broker has no timers or
-    /// refuses the time, this consumer logs the error and keeps the message until then.
+    /// Delivers the message again after `delay`, not earlier. This counts as an attempt, as any retry does. If the
+    /// broker does not support timed messages or refuses the delay, this consumer logs the error and holds the message
+    /// itself until then.
     #[must_use]
     pub fn retry_after(delay: Duration) -> Self {
         let code = match delay.as_nanos().div_ceil(1_000_000) {
@@ -68,7 +70,7 @@ impl Outcome {
 
     /// The delay level for sending the message back: 0 lets the broker choose, and -1 makes it a dead letter. `None` if
     /// it was consumed.
-    pub(crate) fn level(self) -> Option<i32> {
+    pub(crate) fn send_back_level(self) -> Option<i32> {
         match self {
             Self::Done => None,
             Self::Retry => Some(0),
@@ -146,7 +148,8 @@ impl From<()> for Outcomes {
 }
 
 impl<E: Display> From<Result<(), E>> for Outcomes {
-    /// `Ok` means that the message was consumed. An error is logged, and the message is delivered again with its text.
+    /// `Ok` means that the message was consumed. On `Err`, the error is logged, and the message is delivered again with
+    /// the error's text attached.
     fn from(result: Result<(), E>) -> Self {
         FallibleOutcome(result).into()
     }

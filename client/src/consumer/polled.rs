@@ -24,7 +24,7 @@ use crate::stats::ConsumerFigures;
 /// Settings of a [`PullConsumer`], and how to start it.
 #[must_use = "a consumer starts only with `start`"]
 pub struct PullConsumerBuilder {
-    plan: ConsumerSpec,
+    spec: ConsumerSpec,
     auto_commit: bool,
     max_polled: usize,
 }
@@ -32,7 +32,7 @@ pub struct PullConsumerBuilder {
 impl PullConsumerBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: ConsumerSpec::new(core, group),
+            spec: ConsumerSpec::new(core, group),
             auto_commit: true,
             max_polled: 32,
         }
@@ -45,8 +45,8 @@ impl PullConsumerBuilder {
     pub fn assign(mut self, queues: impl IntoIterator<Item = MessageQueue>) -> Self {
         let queues = queues
             .into_iter()
-            .map(|queue| with_namespace(&self.plan.core, &queue));
-        self.plan
+            .map(|queue| with_namespace(&self.spec.core, &queue));
+        self.spec
             .manual_queues
             .get_or_insert_default()
             .extend(queues);
@@ -68,8 +68,8 @@ impl PullConsumerBuilder {
 
     /// Starts the consumer.
     pub async fn start(self) -> Result<PullConsumer> {
-        // `None`: this consumer has no handler.
-        let handle = self.plan.start(None).await?;
+        // The argument is the message handler, which only a push consumer has.
+        let handle = self.spec.start(None).await?;
         let Mode::Pulling(assignment) = &handle.mode else {
             unreachable!("its builder has no setting for receiving")
         };
@@ -85,7 +85,7 @@ impl PullConsumerBuilder {
 impl std::fmt::Debug for PullConsumerBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PullConsumerBuilder")
-            .field("group", &self.plan.group)
+            .field("group", &self.spec.group)
             .finish_non_exhaustive()
     }
 }
@@ -98,7 +98,8 @@ impl std::fmt::Debug for PullConsumerBuilder {
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PullConsumer {
-    /// Dropped first, so that the last clone does not offer its messages to others.
+    /// Declared before `poller`, so that it is dropped first. When the last clone is dropped, the consumer thus stops
+    /// before the poller could hand its unconsumed messages to other clones.
     handle: Arc<ConsumerHandle>,
     /// Tracks the messages that this clone has polled. To *finish* them is to mark them as consumed.
     poller: Poller,
@@ -158,7 +159,7 @@ impl PullConsumer {
     /// # Errors
     /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
-        // A clone that has never polled finishes the messages of any number of other clones.
+        // The argument limits the number of other clones whose messages may be marked as consumed: here, no limit.
         self.poller.finish_own_or_others(usize::MAX);
         self.handle.commit().await
     }
@@ -275,7 +276,7 @@ impl PullConsumer {
     pub fn pause(&self, queues: &[MessageQueue]) -> Result<()> {
         queues.iter().try_for_each(|queue| {
             self.queue_assignment()
-                .pause(&with_namespace(self.core(), queue), true)
+                .set_paused(&with_namespace(self.core(), queue), true)
         })
     }
 
@@ -283,7 +284,7 @@ impl PullConsumer {
     pub fn resume(&self, queues: &[MessageQueue]) -> Result<()> {
         queues.iter().try_for_each(|queue| {
             self.queue_assignment()
-                .pause(&with_namespace(self.core(), queue), false)
+                .set_paused(&with_namespace(self.core(), queue), false)
         })
     }
 
@@ -348,7 +349,8 @@ impl PullConsumer {
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {
         if self.auto_commit {
-            // A clone that has never polled finishes another clone's messages only if that is the sole poller.
+            // Mark this clone's messages as consumed. If it has never polled and exactly one other clone has, mark that
+            // clone's messages instead.
             self.poller.finish_own_or_others(1);
         }
         _ = self.stop().await;

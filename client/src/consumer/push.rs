@@ -34,28 +34,32 @@ use crate::stats::ConsumerFigures;
 /// unless you name it as in the example of [`try_run`](Self::try_run).
 #[must_use = "a consumer starts only with one of the methods `run…`"]
 pub struct PushConsumerBuilder {
-    plan: ConsumerSpec,
+    spec: ConsumerSpec,
 }
 
 impl PushConsumerBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: ConsumerSpec::new(core, group),
+            spec: ConsumerSpec::new(core, group),
         }
     }
 
+    // The builder methods that other consumer types have too, such as `subscribe`.
     shared_settings!();
 
-    /// Receives and acknowledges single messages, as a [`Receiver`](crate::Receiver) does, instead of owning queues.
-    /// The broker hides a message while its handler runs. A failed message is redelivered according to the group's
-    /// retry policy, and for concurrent handlers `max_retries` defaults to the group's limit. An ordered handler gets
-    /// the messages of each [message group](crate::Producer::send_in_group) in order, and different message groups
-    /// concurrently. The text of a handler's error is stored with the dead letter, but is not passed to the next
-    /// attempt.
+    /// Switches to receive mode (RocketMQ's POP): the consumer receives and acknowledges single messages, as a
+    /// [`Receiver`](crate::Receiver) does, instead of owning queues and pulling from them. The broker hides a message
+    /// while its handler runs.
     ///
-    /// The settings about queues, offsets and the number of held messages do not apply. Off by default.
+    /// A failed message is redelivered according to the group's retry policy, and for concurrent handlers `max_retries`
+    /// defaults to the group's limit. An ordered handler gets the messages of each [message
+    /// group](crate::Producer::send_in_group) in order, and different message groups concurrently. The text of a
+    /// handler's error is stored with the dead letter, but is not passed to the next attempt.
+    ///
+    /// In this mode, the settings about queues, offsets and the number of buffered messages do not apply. Off by
+    /// default.
     pub fn receiving(mut self, on: bool) -> Self {
-        self.plan.settings.receiving = on.then(|| ReceiveSettings {
+        self.spec.settings.receiving = on.then(|| ReceiveSettings {
             auto_renew: true,
             ..ReceiveSettings::default()
         });
@@ -64,45 +68,46 @@ impl PushConsumerBuilder {
 
     /// How many handlers run at the same time, for all queues together: 20 by default.
     pub fn concurrency(mut self, handlers: usize) -> Self {
-        self.plan.settings.concurrency = handlers;
+        self.spec.settings.concurrency = handlers;
         self
     }
 
-    /// A handler that takes longer is stopped, and its messages are delivered again. The default is 15 min, and no limit for an
-    /// ordered handler that pulls.
+    /// The time limit of one handler call. A call that takes longer is cancelled, and its messages are delivered again.
+    /// The default is 15 min, except that an ordered handler outside receive mode has no limit.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.plan.settings.handler_timeout = Some(timeout);
+        self.spec.settings.handler_timeout = Some(timeout);
         self
     }
 
     /// How often a failed message is delivered again before it becomes a dead letter. Default: 16 for concurrent
     /// handlers, unlimited for ordered ones. A consumer that broadcasts has no dead letters.
     pub fn max_retries(mut self, retries: i32) -> Self {
-        self.plan.settings.max_retries = Some(retries.max(0));
+        self.spec.settings.max_retries = Some(retries.max(0));
         self
     }
 
     /// How long a queue pauses after [`OrderedOutcome::Suspend`]: 1 s by default.
     pub fn suspend_for(mut self, time: Duration) -> Self {
-        self.plan.settings.suspend = time;
+        self.spec.settings.suspend_time = time;
         self
     }
 
     /// Adds a hook. Hooks run in the order in which they were added.
     pub fn hook(mut self, hook: impl ConsumeHook + 'static) -> Self {
-        self.plan.settings.hooks.push(Arc::new(hook));
+        self.spec.settings.hooks.push(Arc::new(hook));
         self
     }
 
     /// Records consumed messages and their results in the topic `RMQ_SYS_TRACE_TOPIC`. Off by default.
     pub fn trace(mut self, on: bool) -> Self {
-        self.plan.settings.trace = on.then(String::new);
+        // An empty name selects the default trace topic.
+        self.spec.settings.trace = on.then(String::new);
         self
     }
 
     /// As [`trace`](Self::trace), but records in this topic.
     pub fn trace_to(mut self, topic: impl Into<String>) -> Self {
-        self.plan.settings.trace = Some(topic.into());
+        self.spec.settings.trace = Some(topic.into());
         self
     }
 
@@ -149,7 +154,7 @@ impl PushConsumerBuilder {
         Fut: Future<Output = O> + Send + 'static,
         O: Into<Outcomes>,
     {
-        self.plan.settings.handler_batch = batch;
+        self.spec.settings.handler_batch = batch;
         self.start(Box::new(move |deliveries| {
             let retained = deliveries.clone();
             let handling = handler(deliveries);
@@ -173,15 +178,15 @@ impl PushConsumerBuilder {
         Fut: Future<Output = O> + Send + 'static,
         O: Into<OrderedOutcome>,
     {
-        self.plan.settings.is_ordered = true;
+        self.spec.settings.is_ordered = true;
         // The limit on the offset span of unconsumed messages does not apply to ordered consumption.
-        self.plan.settings.limits.span = None;
-        if let Some(receiving) = &mut self.plan.settings.receiving {
+        self.spec.settings.limits.span = None;
+        if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;
             // Ordered handlers retry without limit by default.
-            self.plan.settings.max_retries.get_or_insert(i32::MAX);
+            self.spec.settings.max_retries.get_or_insert(i32::MAX);
         }
-        let pause = self.plan.settings.suspend;
+        let pause = self.spec.settings.suspend_time;
         self.start(Box::new(move |mut deliveries| {
             let delivery = deliveries.swap_remove(0);
             let retained = delivery.clone();
@@ -195,7 +200,8 @@ impl PushConsumerBuilder {
         .await
     }
 
-    /// Like [`Self::run`], for a handler that returns a `Result<Outcome, E>`: it uses `?`, and also rejects or delays messages.
+    /// Like [`Self::run`], for a handler that returns a `Result<Outcome, E>`, so that it can both use `?` and reject or
+    /// delay messages.
     ///
     /// ```no_run
     /// # use minimq_client::Outcome;
@@ -247,7 +253,7 @@ impl PushConsumerBuilder {
     }
 
     async fn start(self, handler: HandlerFn) -> Result<PushConsumer> {
-        let handle = self.plan.start(Some(handler)).await?;
+        let handle = self.spec.start(Some(handler)).await?;
         Ok(PushConsumer { handle })
     }
 }
@@ -255,7 +261,7 @@ impl PushConsumerBuilder {
 impl std::fmt::Debug for PushConsumerBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PushConsumerBuilder")
-            .field("group", &self.plan.group)
+            .field("group", &self.spec.group)
             .finish_non_exhaustive()
     }
 }
@@ -291,8 +297,8 @@ impl PushConsumer {
         self.handle.unsubscribe(topic).await;
     }
 
-    /// Stops pulling. Messages that were already pulled are still handled. Queues stay assigned, but a member that joins still
-    /// gets its share.
+    /// Stops pulling. Messages that were already pulled are still handled. The consumer keeps its queues and still
+    /// takes part in rebalancing.
     pub fn suspend(&self) {
         self.handle.membership.suspended.send_replace(true);
     }
@@ -317,7 +323,7 @@ impl PushConsumer {
         self.handle.stats().await
     }
 
-    /// As [`try_commit`](Self::try_commit), for a caller that cannot act on a failure: it is only logged.
+    /// As [`try_commit`](Self::try_commit), but only logs a failure.
     pub async fn commit(&self) {
         if let Err(error) = self.try_commit().await {
             tracing::warn!(group = self.group(), %error, "a commit has failed");
@@ -330,7 +336,7 @@ impl PushConsumer {
         self.handle.commit().await
     }
 
-    /// As [`stop`](Self::stop), for a caller that cannot act on a lost commit: it is only logged.
+    /// As [`stop`](Self::stop), but only logs a failure to commit the final offsets.
     pub async fn shutdown(&self) {
         _ = self.stop().await;
     }

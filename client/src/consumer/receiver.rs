@@ -18,27 +18,27 @@ use crate::stats::ConsumerFigures;
 /// Settings of a [`Receiver`].
 #[must_use = "a receiver joins its group only with `start`"]
 pub struct ReceiverBuilder {
-    plan: ConsumerSpec,
+    spec: ConsumerSpec,
     receiving: ReceiveSettings,
 }
 
 impl ReceiverBuilder {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
         Self {
-            plan: ConsumerSpec::new(core, group),
+            spec: ConsumerSpec::new(core, group),
             receiving: ReceiveSettings::default(),
         }
     }
 
     /// Subscribes to a topic, with a tag or SQL filter. Messages that the filter drops are skipped for the whole group.
     pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
-        self.plan.filters.insert(topic.into(), filter.into());
+        self.spec.filters.insert(topic.into(), filter.into());
         self
     }
 
     /// Where a new group starts: at the [end](StartFrom::End), which is the default, or at the beginning.
     pub fn start_from(mut self, from: StartFrom) -> Self {
-        self.plan.settings.from = from;
+        self.spec.settings.from = from;
         self
     }
 
@@ -67,24 +67,24 @@ impl ReceiverBuilder {
 
     /// How many times a message is redelivered before it becomes a dead letter. Default: the group's `retryMaxTimes`.
     pub fn max_retries(mut self, retries: i32) -> Self {
-        self.plan.settings.max_retries = Some(retries.max(0));
+        self.spec.settings.max_retries = Some(retries.max(0));
         self
     }
 
-    /// The memory budget for the bodies of received messages: 100 MiB by default. While it is used up, a call gets only
-    /// one compressed message from each broker.
+    /// The memory budget for the bodies of received messages: 100 MiB by default. While it is used up, each `receive`
+    /// takes at most one compressed message from each broker.
     pub fn max_held_bytes(mut self, bytes: usize) -> Self {
-        self.plan.settings.limits.bytes = bytes;
+        self.spec.settings.limits.bytes = bytes;
         self
     }
 
     /// Joins the group.
     pub async fn start(mut self) -> Result<Receiver> {
-        if self.plan.filters.is_empty() {
+        if self.spec.filters.is_empty() {
             return Err(Error::invalid("receiver", "it needs a subscription"));
         }
-        self.plan.settings.receiving = Some(self.receiving);
-        let handle = self.plan.start(None).await?;
+        self.spec.settings.receiving = Some(self.receiving);
+        let handle = self.spec.start(None).await?;
         let Mode::Receiving(inbox) = &handle.mode else {
             unreachable!("its settings say that it receives")
         };
@@ -98,13 +98,14 @@ impl ReceiverBuilder {
 impl std::fmt::Debug for ReceiverBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ReceiverBuilder")
-            .field("group", &self.plan.group)
+            .field("group", &self.spec.group)
             .finish_non_exhaustive()
     }
 }
 
-/// Receives single messages. Any member of the group may get any message, so there can be more members than queues, and a slow message
-/// holds up no other. Cheap to clone; when the last clone is dropped, it leaves the group.
+/// A consumer that acknowledges messages individually. Any member of the group may get any message, so there can be
+/// more members than queues, and a slow message holds up no other. Cheap to clone; when the last clone is dropped, it
+/// leaves the group.
 ///
 /// ```no_run
 /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
@@ -142,8 +143,8 @@ impl Receiver {
         self.inbox.receive(most, wait).await
     }
 
-    /// Acknowledges messages of this receiver, with one request for each broker. If one message's receipt is stale, the
-    /// others are still acknowledged.
+    /// Acknowledges messages of this receiver, with one request for each broker. If one of them has been redelivered
+    /// meanwhile, and so can no longer be acknowledged, the others still are.
     pub async fn ack_all(&self, messages: &[Taken]) -> Result<()> {
         self.inbox.acknowledge(messages).await
     }
@@ -188,7 +189,8 @@ impl Receiver {
         self.handle.stats().await
     }
 
-    /// As [`stop`](Self::stop), without its result. Both give back the messages that [`receive`](Self::receive) has not returned yet.
+    /// Calls [`stop`](Self::stop) and ignores its result. Messages that were fetched but not yet returned by
+    /// [`receive`](Self::receive) go back to their broker.
     pub async fn shutdown(&self) {
         _ = self.stop().await;
     }

@@ -1,5 +1,9 @@
 //! The lifecycle of the consumer behind `PushConsumer`, `PullConsumer` and `Receiver`: starting it, registering it with
 //! the client's shared state (`Core`), and stopping it.
+//!
+//! A queue's *start offset* is where the group begins if it has no stored offset, such as the queue's end at the time
+//! the consumer started. *Filter servers* are processes beside the brokers, to which the client uploads WebAssembly
+//! filters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -91,7 +95,8 @@ impl ConsumerSpec {
         let subscribed = membership.topics();
         let mut topics = BTreeSet::from_iter(subscribed.iter().map(|topic| topic.name()));
         topics.extend(manual_queues.iter().map(|queue| &*queue.topic));
-        // Prepare the topics before registering: from then on, the other members leave queues to this one.
+        // Prepare the topics before joining the group. Once this consumer has joined, the other members give up queues
+        // to it, and those would sit idle during the preparation.
         try_join_all(Vec::from_iter(
             topics
                 .into_iter()
@@ -105,7 +110,7 @@ impl ConsumerSpec {
         }
         // `check_filter` has already uploaded any WebAssembly filters.
         membership.core.heartbeat_without_uploads().await;
-        // Fix the start offsets, and start the tasks that fetch messages.
+        // Store the start offsets, and start the tasks that fetch messages.
         match &handle.mode {
             Mode::Pulling(assignment) => {
                 join_all(
@@ -134,7 +139,7 @@ impl ConsumerSpec {
         if !is_manually_assigned && !membership.settings.broadcast {
             membership.spawn(watch_subscriptions(membership.clone()));
         }
-        membership.health.started();
+        membership.health.mark_started();
         Ok(Arc::new(handle))
     }
 
@@ -211,13 +216,13 @@ async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
         .map(|member| member.value().clone());
     match predecessor {
         Some(member) if member.is_stopping() => member.stop().await,
-        Some(_) => return Err(group_taken(group)),
+        Some(_) => return Err(group_taken_error(group)),
         None => {}
     }
     Ok(())
 }
 
-fn group_taken(group: &str) -> Error {
+fn group_taken_error(group: &str) -> Error {
     Error::GroupTaken {
         kind: "consumer",
         group: group.to_owned(),
@@ -246,13 +251,14 @@ impl Consumer {
     fn register(self: Arc<Self>) -> Result<ConsumerHandle> {
         let Membership { core, group, .. } = &*self.membership;
         match core.consumers.entry(group.clone()) {
-            dashmap::Entry::Occupied(_) => return Err(group_taken(group)),
+            dashmap::Entry::Occupied(_) => return Err(group_taken_error(group)),
             dashmap::Entry::Vacant(entry) => {
                 _ = entry.insert(Arc::new(RegisteredConsumer(self.clone())))
             }
         }
         let handle = ConsumerHandle(self);
-        // A shutdown of the client that began meanwhile has missed this consumer.
+        // Check again: if the client began to shut down before the insertion, that shutdown will not stop this
+        // consumer.
         handle.membership.core.check_open()?;
         Ok(handle)
     }
@@ -268,7 +274,8 @@ impl Consumer {
             tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
         }
         if let Err(refused) = membership.check_filter(&subscription).await {
-            // Some filter servers may have accepted the new filter. A heartbeat uploads the old one again.
+            // Roll back: some filter servers may already have accepted the new filter, and a heartbeat uploads the old
+            // one again.
             membership.core.heartbeat().await;
             return Err(refused);
         }
@@ -307,7 +314,7 @@ impl Consumer {
 
     pub(super) fn unfinished(&self) -> usize {
         match &self.mode {
-            Mode::Pulling(assignment) => assignment.unfinished(),
+            Mode::Pulling(assignment) => assignment.unfinished_message_count(),
             Mode::Receiving(inbox) => inbox.unfinished(),
         }
     }
@@ -327,7 +334,7 @@ impl Consumer {
     pub(super) async fn commit(&self) -> Result<()> {
         match &self.mode {
             Mode::Pulling(assignment) => assignment.commit().await,
-            // Receive mode has no offsets to commit, so only report failed acknowledgements.
+            // `Receiving` has no offsets to commit, so only report failed acknowledgements.
             Mode::Receiving(_) => self.membership.health.check_commits(),
         }
     }
@@ -338,12 +345,12 @@ impl Consumer {
         self.membership.health.check_commits()
     }
 
-    /// The stop runs in its own task, so that no caller can leave it half done.
+    /// Starts the stop, once. It runs in its own task, so that cancelling a caller cannot leave it half done.
     fn begin_stop(self: &Arc<Self>) {
         self.stop.call_once(|| {
-            self.membership.health.stopping();
+            self.membership.health.mark_stopping();
             self.membership.stopping.cancel();
-            // Callers must not wait for ever if the runtime drops the task.
+            // The guard signals `stopped` even if the runtime drops the task, so that callers of `stop` never hang.
             let stopped = self.membership.stopped.clone().drop_guard();
             let consumer = self.clone();
             self.membership.core.spawn_cleanup(async move {
@@ -353,8 +360,8 @@ impl Consumer {
         });
     }
 
-    /// Waits for the messages in progress, leaves the group, and then waits until queue locks are released or unused
-    /// messages are given back.
+    /// Waits for the messages in progress and leaves the group. Then waits until the queue locks are released
+    /// (`Pulling`), or the prefetched messages are returned to the brokers (`Receiving`).
     async fn drain_and_leave(&self) {
         let Membership {
             core,
@@ -375,7 +382,7 @@ impl Consumer {
         if let Some(tracer) = &self.tracer {
             tracer.flush().await;
         }
-        health.stopped();
+        health.mark_stopped();
     }
 
     fn consume_type(&self) -> ConsumeType {

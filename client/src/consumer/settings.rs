@@ -22,8 +22,9 @@ pub(super) const MAX_INVISIBLE: Duration =
 /// Where a group starts in a queue without a stored offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartFrom {
-    /// At the end: the group gets all that is sent after the start of its first consumer has returned. It also gets older messages
-    /// if a broker still has a queue's first message in memory, or did not serve the consumer at that start.
+    /// At the end: the group gets every message that is sent after its first consumer has finished starting. It also
+    /// gets the older messages of a queue whose first message the broker still has in memory, or whose broker was
+    /// unavailable during that start.
     #[default]
     End,
     /// At the beginning.
@@ -48,6 +49,7 @@ pub(crate) type AssignmentCallback = Arc<dyn Fn(&str, &[MessageQueue]) + Send + 
 /// Settings of receive mode (RocketMQ's POP), in which single messages are acknowledged.
 #[derive(Clone, Copy)]
 pub(crate) struct ReceiveSettings {
+    /// How long the broker hides a delivered message before it delivers it again (the visibility timeout).
     pub(crate) invisible_time: Duration,
     /// Whether the broker keeps extending the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
@@ -83,7 +85,7 @@ pub(crate) struct Settings {
     pub(crate) handler_timeout: Option<Duration>,
     pub(crate) max_retries: Option<i32>,
     /// How long an ordered queue pauses after its handler has failed.
-    pub(crate) suspend: Duration,
+    pub(crate) suspend_time: Duration,
     pub(crate) commit_every: Duration,
     pub(crate) rebalance_every: Duration,
     /// How long a broker may hold a long poll.
@@ -92,7 +94,7 @@ pub(crate) struct Settings {
     pub(crate) drain: Option<Duration>,
     pub(crate) on_assignment: Option<AssignmentCallback>,
     pub(crate) hooks: Vec<Arc<dyn ConsumeHook>>,
-    /// Topic for traces. Empty means the default topic.
+    /// The topic for message traces. Empty means the default topic, and `None` disables tracing.
     pub(crate) trace: Option<String>,
 }
 
@@ -115,7 +117,7 @@ impl Default for Settings {
             pull_pause: Duration::ZERO,
             handler_timeout: None,
             max_retries: None,
-            suspend: Duration::from_secs(1),
+            suspend_time: Duration::from_secs(1),
             commit_every: Duration::from_secs(5),
             rebalance_every: Duration::from_secs(20),
             pull_hold: Duration::from_secs(15),
@@ -142,7 +144,8 @@ impl Settings {
         }
     }
 
-    /// How many messages a pull requests. Large pulls cost the broker less, but must not defeat a low limit of held messages.
+    /// How many messages a pull requests. Large pulls are cheaper for the broker, but the default shrinks with a low
+    /// limit of buffered messages, so that one pull does not overshoot it by much.
     pub(crate) fn pull_batch(&self) -> i32 {
         let default_batch = (self.limits.messages / 2).clamp(32, 256);
         self.pull_batch.unwrap_or(default_batch as i32)

@@ -7,41 +7,41 @@ macro_rules! shared_settings {
         /// Subscribes to a topic. Can be called for several topics. A second call for the same topic replaces the
         /// first.
         pub fn subscribe(mut self, topic: impl Into<String>, filter: impl Into<Filter>) -> Self {
-            self.plan.filters.insert(topic.into(), filter.into());
+            self.spec.filters.insert(topic.into(), filter.into());
             self
         }
 
         /// Every member gets every message. Offsets are stored in a file on this machine, and failed messages are not
         /// delivered again. Off by default: members share the queues.
         ///
-        /// If a machine runs several members, give each client a lasting [name](crate::ClientBuilder::instance), by which it finds its
-        /// file again.
+        /// If a machine runs several members, give each client a [name](crate::ClientBuilder::instance) that stays the
+        /// same across restarts, so that it finds its offset file again.
         pub fn broadcast(mut self, on: bool) -> Self {
-            self.plan.settings.broadcast = on;
+            self.spec.settings.broadcast = on;
             self
         }
 
         /// Where the group starts in queues that it has never consumed. Default: [`StartFrom::End`].
         pub fn start_from(mut self, from: StartFrom) -> Self {
-            self.plan.settings.from = from;
+            self.spec.settings.from = from;
             self
         }
 
         /// How members share the queues. Default: [`Allocation::Average`].
         pub fn allocation(mut self, allocation: Allocation) -> Self {
-            self.plan.settings.allocation = allocation;
+            self.spec.settings.allocation = allocation;
             self
         }
 
-        /// How many messages a pull requests: 256 by default, and fewer with a low limit of held messages.
+        /// How many messages a pull requests. The default is 256, or fewer if `max_held_messages` is low.
         pub fn pull_batch(mut self, messages: i32) -> Self {
-            self.plan.settings.pull_batch = Some(messages);
+            self.spec.settings.pull_batch = Some(messages);
             self
         }
 
         /// Pulling pauses when this many messages of a queue are not consumed yet: 1000 by default.
         pub fn max_held_messages(mut self, messages: usize) -> Self {
-            self.plan.settings.limits.messages = messages;
+            self.spec.settings.limits.messages = messages;
             self
         }
 
@@ -49,49 +49,51 @@ macro_rules! shared_settings {
         /// pause while it is used up. One decompressed body, or one answer of a broker, may exceed it. All queues share
         /// the budget; if there are several, each takes at most half.
         pub fn max_held_bytes(mut self, bytes: usize) -> Self {
-            self.plan.settings.limits.bytes = bytes;
+            self.spec.settings.limits.bytes = bytes;
             self
         }
 
         /// Pulling pauses when the first and the last unconsumed message of a queue are this far apart: 2000 offsets
         /// by default. Does not apply to ordered consumption.
         pub fn max_span(mut self, offsets: i64) -> Self {
-            self.plan.settings.limits.span = Some(offsets);
+            self.spec.settings.limits.span = Some(offsets);
             self
         }
 
         /// Pause after each pull that returned messages. None by default.
         pub fn pull_pause(mut self, pause: Duration) -> Self {
-            self.plan.settings.pull_pause = pause;
+            self.spec.settings.pull_pause = pause;
             self
         }
 
         /// How long brokers may hold a pull if there are no messages: 15 s by default.
         pub fn pull_hold(mut self, hold: Duration) -> Self {
-            self.plan.settings.pull_hold = hold.min(super::settings::MAX_HOLD);
+            self.spec.settings.pull_hold = hold.min(super::settings::MAX_HOLD);
             self
         }
 
-        /// How often offsets are committed: every 5 s by default, and every 10 ms at most. Shutdown commits the last ones.
+        /// The interval between offset commits: 5 s by default, and at least 10 ms. Offsets are also committed at
+        /// shutdown.
         pub fn commit_every(mut self, period: Duration) -> Self {
-            self.plan.settings.commit_every = period.max(super::settings::MIN_PERIOD);
+            self.spec.settings.commit_every = period.max(super::settings::MIN_PERIOD);
             self
         }
 
-        /// How often queues are rebalanced, in addition to rebalances triggered by brokers: every 20 s by default, and
-        /// every 10 ms at most.
+        /// The interval between rebalances, in addition to those triggered by brokers: 20 s by default, and at least 10
+        /// ms.
         pub fn rebalance_every(mut self, period: Duration) -> Self {
-            self.plan.settings.rebalance_every = period.max(super::settings::MIN_PERIOD);
+            self.spec.settings.rebalance_every = period.max(super::settings::MIN_PERIOD);
             self
         }
 
-        /// How long a stop or a rebalance waits for running handlers before it cancels them, and their messages are
-        /// delivered again. A rebalance waits equally long for polled messages. Choose more than your longest job.
+        /// How long a stop or a rebalance waits for running handlers. After that the handlers are cancelled, and their
+        /// messages are delivered again. For a pull consumer, a rebalance waits this long for the messages that the
+        /// application has polled. Choose more than your longest job.
         ///
-        /// Without this setting, a rebalance lets handlers finish within their
-        /// [timeout](crate::PushConsumerBuilder::handler_timeout), and the other waits take up to 10 s.
+        /// By default these waits take up to 10 s, except that a rebalance lets handlers run until their
+        /// [timeout](crate::PushConsumerBuilder::handler_timeout).
         pub fn drain(mut self, time: Duration) -> Self {
-            self.plan.settings.drain = Some(time);
+            self.spec.settings.drain = Some(time);
             self
         }
 
@@ -101,7 +103,7 @@ macro_rules! shared_settings {
             mut self,
             callback: impl Fn(&str, &[MessageQueue]) + Send + Sync + 'static,
         ) -> Self {
-            self.plan.settings.on_assignment = Some(Arc::new(callback));
+            self.spec.settings.on_assignment = Some(Arc::new(callback));
             self
         }
     };
@@ -114,7 +116,7 @@ macro_rules! status_and_stop {
         /// Waits until the consumer has tried all its queues or brokers, and [is ready](crate::ConsumerStatus::is_ready). While no
         /// broker has its topics, it keeps waiting, so give it a timeout if that is an error for you.
         ///
-        /// You need not call this before you send. Safe to cancel.
+        /// You need not wait for this before producers send messages. Safe to cancel.
         ///
         /// # Errors
         /// A problem that is not transient, such as a wrong secret. The consumer still keeps trying.

@@ -14,14 +14,14 @@ use crate::stats::ConsumerCounters;
 const RATE_WINDOW_SECS: u64 = 60;
 const FAILURE_WINDOW_SECS: u64 = 3600;
 
-/// The counters of one second, which is counted from the consumer's start.
+/// The counters of one second. `second` counts from the consumer's start.
 #[derive(Debug, Default, Clone, Copy)]
 struct Bucket {
     second: u64,
     pulls: u64,
-    pulled: u64,
+    pulled_messages: u64,
     pull_ms: u64,
-    done: u64,
+    consumed: u64,
     failed: u64,
     consume_time: Duration,
 }
@@ -57,7 +57,15 @@ impl Stats {
         self.started.elapsed().as_secs()
     }
 
-    fn add(&self, second: u64, topic: &str, change: impl FnOnce(&mut Bucket), failures: u64) {
+    /// Applies `change` to the topic's bucket for `second`, adds `failures` to its minute, and drops what has left the
+    /// windows.
+    fn update_bucket(
+        &self,
+        second: u64,
+        topic: &str,
+        change: impl FnOnce(&mut Bucket),
+        failures: u64,
+    ) {
         let mut topics = self.topics.lock();
         if !topics.contains_key(topic) {
             topics.insert(topic.to_owned(), TopicStats::default());
@@ -111,10 +119,10 @@ impl Stats {
     fn record_pull_at(&self, second: u64, topic: &str, messages: usize, elapsed: Duration) {
         let change = |bucket: &mut Bucket| {
             bucket.pulls += 1;
-            bucket.pulled += messages as u64;
+            bucket.pulled_messages += messages as u64;
             bucket.pull_ms += millis(elapsed);
         };
-        self.add(second, topic, change, 0);
+        self.update_bucket(second, topic, change, 0);
     }
 
     /// `elapsed` is the total handler time of these messages.
@@ -134,23 +142,27 @@ impl Stats {
         &self,
         second: u64,
         topic: &str,
-        done: u64,
+        consumed: u64,
         failed: u64,
         elapsed: Duration,
     ) {
         let change = |bucket: &mut Bucket| {
-            bucket.done += done;
+            bucket.consumed += consumed;
             bucket.failed += failed;
             bucket.consume_time += elapsed;
         };
-        self.add(second, topic, change, failed);
+        self.update_bucket(second, topic, change, failed);
     }
 
     pub(crate) fn snapshot(&self, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
         self.snapshot_at(self.current_second(), subscribed)
     }
 
-    fn snapshot_at(&self, now: u64, subscribed: &[String]) -> BTreeMap<String, ConsumeStatus> {
+    fn snapshot_at(
+        &self,
+        now_second: u64,
+        subscribed: &[String],
+    ) -> BTreeMap<String, ConsumeStatus> {
         let topics = self.topics.lock();
         let status = |topic: &String| {
             let Some(entry) = topics.get(topic) else {
@@ -159,17 +171,17 @@ impl Stats {
             let recent = entry
                 .buckets
                 .iter()
-                .filter(|bucket| bucket.second + RATE_WINDOW_SECS >= now);
+                .filter(|bucket| bucket.second + RATE_WINDOW_SECS >= now_second);
             let mut total = Bucket::default();
             for bucket in recent {
                 total.pulls += bucket.pulls;
-                total.pulled += bucket.pulled;
+                total.pulled_messages += bucket.pulled_messages;
                 total.pull_ms += bucket.pull_ms;
-                total.done += bucket.done;
+                total.consumed += bucket.consumed;
                 total.failed += bucket.failed;
                 total.consume_time += bucket.consume_time;
             }
-            let rate = |count: u64| count as f64 / RATE_WINDOW_SECS.min(now.max(1)) as f64;
+            let rate = |count: u64| count as f64 / RATE_WINDOW_SECS.min(now_second.max(1)) as f64;
             let mean = |sum: u64, count: u64| {
                 if count == 0 {
                     0.0
@@ -180,16 +192,16 @@ impl Stats {
             let last_hour = entry
                 .failures
                 .iter()
-                .filter(|(minute, _)| minute * 60 + FAILURE_WINDOW_SECS >= now);
+                .filter(|(minute, _)| minute * 60 + FAILURE_WINDOW_SECS >= now_second);
             ConsumeStatus {
                 consume_failed_msgs: last_hour
                     .map(|(_, count)| i64::try_from(*count).unwrap_or(i64::MAX))
                     .sum(),
                 consume_failed_tps: rate(total.failed),
-                consume_ok_tps: rate(total.done),
-                consume_rt: mean(millis(total.consume_time), total.done + total.failed),
+                consume_ok_tps: rate(total.consumed),
+                consume_rt: mean(millis(total.consume_time), total.consumed + total.failed),
                 pull_rt: mean(total.pull_ms, total.pulls),
-                pull_tps: rate(total.pulled),
+                pull_tps: rate(total.pulled_messages),
             }
         };
         subscribed

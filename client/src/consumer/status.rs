@@ -31,7 +31,8 @@ pub enum ConsumerState {
     Stopped,
 }
 
-/// See [`PushConsumer::status`](crate::PushConsumer::status). It prints as a line for the state and one for each problem.
+/// A snapshot of a consumer's health, from [`PushConsumer::status`](crate::PushConsumer::status). It prints as a line
+/// for the state and one for each problem.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerStatus {
@@ -60,13 +61,13 @@ impl fmt::Display for ConsumerStatus {
     }
 }
 
-/// Something that keeps messages from the application. The consumer keeps trying.
+/// A failure that prevents some messages from reaching the application. The consumer keeps trying.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerProblem {
     /// Which messages are affected.
     pub part: ConsumerPart,
-    /// The latest error. If it is not [retryable](Error::is_retryable), somebody has to act.
+    /// The latest error. If it is not [retryable](Error::is_retryable), it will not clear without intervention.
     pub error: Error,
     /// When the part began to fail.
     pub since: SystemTime,
@@ -78,7 +79,7 @@ impl fmt::Display for ConsumerProblem {
     }
 }
 
-/// A part of a consumer's work. Names include the client's namespace.
+/// A unit of a consumer's work that can fail independently. Topic names include the client's namespace prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerPart {
@@ -109,7 +110,7 @@ impl fmt::Display for ConsumerPart {
     }
 }
 
-/// See [`PushConsumer::events`](crate::PushConsumer::events).
+/// A change in a consumer's health or assignment, from [`PushConsumer::events`](crate::PushConsumer::events).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ConsumerEvent {
@@ -148,7 +149,7 @@ pub struct ConsumerEvents(Pin<Box<dyn Stream<Item = ConsumerEvent> + Send + Sync
 
 impl ConsumerEvents {
     pub(super) fn new(
-        first: Vec<ConsumerEvent>,
+        initial_events: Vec<ConsumerEvent>,
         later: Option<broadcast::Receiver<ConsumerEvent>>,
     ) -> Self {
         let later = stream::unfold(later, |mut later| async move {
@@ -158,7 +159,7 @@ impl ConsumerEvents {
                 Err(RecvError::Closed) => None,
             }
         });
-        Self(Box::pin(stream::iter(first).chain(later).fuse()))
+        Self(Box::pin(stream::iter(initial_events).chain(later).fuse()))
     }
 
     /// The next event, or `None` after the last one. Safe to cancel.

@@ -12,9 +12,11 @@ use super::pulling::{AssignedQueue, PollState};
 use super::running::ConsumerHandle;
 use crate::Delivery;
 
-/// A message from a `MessageStream`. No higher offset is committed until the message is acknowledged. If it is dropped
-/// unacknowledged, it is redelivered only to the queue's next owner. Meanwhile the queue continues until the consumer's
-/// buffer limits are reached, and then reports [`Error::Stalled`](crate::Error::Stalled).
+/// A message from a `MessageStream`. Its queue's committed offset cannot pass it until it is acknowledged.
+///
+/// If it is dropped unacknowledged, this consumer does not get it again; only the queue's next owner does. Later
+/// messages keep arriving until the consumer's buffer limits are reached, and the consumer then reports
+/// [`Error::Stalled`](crate::Error::Stalled).
 #[derive(Clone)]
 #[must_use = "a message that is not acknowledged holds up its queue"]
 pub struct Received {
@@ -51,7 +53,9 @@ impl std::fmt::Debug for Received {
 /// The messages of a [`PullConsumer`](crate::PullConsumer) as a stream. Ends when the consumer is shut down.
 #[must_use = "streams do nothing unless they are read"]
 pub struct MessageStream {
+    /// Keeps the consumer running for as long as the stream exists.
     handle: Arc<ConsumerHandle>,
+    /// Hands out the buffered messages of the consumer's queues.
     polls: Arc<PollState>,
     next: Option<BoxFuture<'static, Option<Received>>>,
 }

@@ -15,10 +15,11 @@ use crate::panics::catch_panic;
 pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);
 
 struct HandlerCall<'a> {
+    /// The consumer's membership in its group, which provides the hooks and the group's name.
     membership: &'a Membership,
     queue: &'a MessageQueue,
     deliveries: Vec<Delivery>,
-    id: String,
+    call_id: String,
     started: Instant,
     span: Option<Span>,
 }
@@ -40,7 +41,7 @@ impl<'a> HookScope<'a> {
             membership,
             queue,
             deliveries: deliveries.to_vec(),
-            id: membership.core.unique_keys.next(now_ms()),
+            call_id: membership.core.unique_keys.next(now_ms()),
             started: Instant::now(),
             span: None,
         };
@@ -77,8 +78,8 @@ impl<'a> HookScope<'a> {
 }
 
 /// Sets OpenTelemetry's error fields, if the span declares them.
-fn record_failure(span: &Span, end: HandlerEnd) {
-    let kind = match end {
+fn record_failure(span: &Span, outcome: HandlerEnd) {
+    let kind = match outcome {
         HandlerEnd::Done => return,
         HandlerEnd::Failed => "failed",
         HandlerEnd::TimedOut => "timed_out",
@@ -93,7 +94,7 @@ impl HandlerCall<'_> {
         Consuming {
             group: &self.membership.group,
             queue: self.queue,
-            id: &self.id,
+            id: &self.call_id,
             deliveries: &self.deliveries,
         }
     }

@@ -104,18 +104,19 @@ impl Assignment {
 
     /// Records the topic's start offsets, so that every message sent after this call is delivered.
     pub(in crate::consumer) async fn record_start_offsets(&self, topic: &str) {
-        self.runner.start_offsets.snapshot(topic).await;
+        self.runner.start_offsets.record_fallbacks_once(topic).await;
     }
 
-    /// Commits the recorded start offsets. Call this after the heartbeat: a broker that does not know the group yet
-    /// would treat each queue after the first as newly added, and propose to read it from the beginning.
+    /// Commits the recorded start offsets. Call this only after a heartbeat has registered the group. Otherwise, once
+    /// the first queue has an offset, the broker takes the group for an existing reader and the other queues for newly
+    /// added ones, and has it read those from the beginning.
     pub(in crate::consumer) async fn commit_start_offsets(&self, topic: &str) {
         if !self.is_manual {
             self.runner.start_offsets.commit_end_offsets(topic).await;
         }
     }
 
-    /// Returns a token that makes `start` wait, because more queues are about to be assigned.
+    /// Returns a token that delays `start` until it is dropped. Hold it while more queues are about to be assigned.
     pub(super) fn expect_queues(&self) -> TaskTrackerToken {
         self.runner.stages.acquiring.token()
     }
@@ -153,7 +154,7 @@ impl Assignment {
     /// id left them locked. Runs once for each topic.
     pub(super) fn release_stale_locks(&self, topic: &str) {
         let core = &self.membership().core;
-        // Only a client with an instance name has the id of an earlier run.
+        // Only a client with a configured instance name keeps its client id across restarts.
         let (Some(locks), Some(_), Some(route)) = (
             &self.runner.locks,
             &core.settings.instance,
@@ -192,8 +193,8 @@ impl Assignment {
 
     /// Registers the slot and spawns its queue task.
     fn add_slot(self: &Arc<Self>, table: &mut AssignmentTable, slot: Arc<QueueSlot>) {
-        // Register with the trackers that a stop waits for, and only then check for revocation, so that a stop either
-        // prevents the task or waits for it.
+        // Stopping the consumer revokes all slots, and then waits for the tokens in `stages`. Take the tokens before
+        // checking for revocation, so that a concurrent stop either prevents this task or waits for it.
         let stage_tokens = self.runner.stages.begin();
         if slot.revoked.is_cancelled() {
             return;
@@ -249,10 +250,10 @@ impl Assignment {
             .collect()
     }
 
-    pub(in crate::consumer) fn unfinished(&self) -> usize {
+    pub(in crate::consumer) fn unfinished_message_count(&self) -> usize {
         self.owned()
             .iter()
-            .map(|queue| queue.read(|messages| messages.len()))
+            .map(|queue| queue.with_buffer(|messages| messages.len()))
             .sum()
     }
 
@@ -301,7 +302,11 @@ impl Assignment {
         self.slot(queue).map(drop)
     }
 
-    pub(in crate::consumer) fn pause(&self, queue: &MessageQueue, is_paused: bool) -> Result<()> {
+    pub(in crate::consumer) fn set_paused(
+        &self,
+        queue: &MessageQueue,
+        is_paused: bool,
+    ) -> Result<()> {
         self.slot(queue)?.paused.send_replace(is_paused);
         Ok(())
     }
@@ -340,8 +345,8 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
-        // Return the first error. `SideEffects` keeps it from claiming "never sent" if another commit was sent, so
-        // commits that wrote nothing are left out.
+        // Return the first error. If any other commit reached its broker, `effects` makes sure that the error does not
+        // report `Error::never_sent`. Commits that had nothing to send are not counted for that.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::of(&results);
         results
@@ -379,8 +384,8 @@ impl Assignment {
     pub(in crate::consumer) async fn wait_until_drained(&self) {
         self.runner.stages.draining.wait().await;
         match &self.runner.store {
-            // Wait only briefly for the final commits. A slower queue stays locked, so no other member reads its stale
-            // offset.
+            // Wait only briefly for the final commits. A queue whose commit takes longer is still locked, so no other
+            // member can start from its old offset.
             OffsetStore::Broker { .. } => {
                 _ = timeout(SLOW_BROKER_TIMEOUT, self.wait_until_handed_over()).await
             }
@@ -402,20 +407,20 @@ impl Assignment {
             self.runner.changed.notified().await;
             // Wait for the queues still being acquired, so that one rebalance causes one announcement.
             _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
-            let mut present =
+            let mut current =
                 BTreeMap::from_iter(announced.keys().map(|topic| (topic.clone(), Vec::new())));
             for active in self.active() {
-                present
+                current
                     .entry(active.queue.topic.clone())
                     .or_default()
                     .push((*active.queue).clone());
             }
-            for (topic, queues) in &present {
+            for (topic, queues) in &current {
                 if announced.get(topic) != Some(queues) {
                     self.announce(topic, queues);
                 }
             }
-            announced = present;
+            announced = current;
         }
     }
 

@@ -1,4 +1,6 @@
-//! Decides which queues this member of the group gets (`RebalanceImpl` of RocketMQ 4.9.8).
+//! Client-side rebalancing: decides which queues this member of a consumer group gets (`RebalanceImpl` of RocketMQ
+//! 4.9.8). `Membership` has the consumer's group, settings and subscriptions, and `Assignment` the queues that it
+//! currently consumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,18 +50,19 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     let membership = assignment.membership();
     let topics = membership.topics();
     if assignment.is_manual {
-        // With manually assigned queues, subscriptions only supply filters.
+        // The application assigns the queues itself, so there is nothing to rebalance and nothing that can fail.
         topics
             .iter()
             .for_each(|topic| topic.indicator.report_healthy());
         return Ok(());
     }
+    // Give up the queues of topics that are no longer subscribed.
     for topic in assignment.topics() {
         if membership.subscription(&topic).is_none() {
             assignment.set_topic(&topic, BTreeSet::new());
         }
     }
-    let rounds = topics.iter().map(|topic| async {
+    let topic_rebalances = topics.iter().map(|topic| async {
         let share = allocate_queues(membership, topic).await;
         let result = share.map(|queues| {
             assignment.set_topic(topic.name(), queues);
@@ -68,7 +71,7 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
         topic.report_health(&result);
         result
     });
-    join_all(rounds).await.into_iter().collect()
+    join_all(topic_rebalances).await.into_iter().collect()
 }
 
 /// Computes this member's share of a topic's queues. A broadcast consumer gets all of them.

@@ -1,5 +1,8 @@
-//! Commits a consumer's offset in one queue. Only the queue's current owner may commit, because a former owner's stale
-//! offset would move the group backwards.
+//! Commits a consumer's offset in one queue, to the broker or to a local file. A *confirmed* commit waits for the
+//! broker's answer; a *one-way* commit does not.
+//!
+//! Only the queue's current owner may commit, because a former owner's stale offset would move the group backwards. The
+//! owner is the consumer that holds the queue's lock at the master, which it keeps renewing through `queue.lease`.
 
 use std::time::Duration;
 
@@ -16,8 +19,8 @@ const RECOMMIT_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a commit waits for the queue's lock to be renewed, if the lock may have been lost.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Commits the queue's offset, unless it is already stored, the queue is handed over, or a seek is pending. The result
-/// says whether anything was written.
+/// Commits the queue's offset, unless it is already stored, `finalize_commits` was called, or a seek is pending.
+/// Returns `SideEffects::None` if nothing was written.
 pub(super) async fn commit(
     store: &OffsetStore,
     queue: &AssignedQueue,
@@ -25,8 +28,7 @@ pub(super) async fn commit(
 ) -> Result<SideEffects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
-    // A confirmed commit waits for the broker's answer. A one-way commit does not, so it cannot stand in for a
-    // confirmed one.
+    // An earlier one-way commit may have been lost, so it does not make a confirmed commit unnecessary.
     let is_up_to_date = last.offset == Some(offset)
         && match kind {
             CommitKind::Confirmed => last.is_confirmed,
@@ -55,12 +57,13 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
         .master(&queue.queue.topic, &queue.queue.broker_name)
         .await
     {
-        // There is no master, so skip the checks. The commit goes to a slave, which grants no locks, and never moves
-        // the master's offset back.
+        // There is no master, so the commit goes to a slave. A slave has no locks to check, and a commit there never
+        // moves the master's offset back.
         Err(Error::BrokerNotFound { .. }) => return Ok(()),
         master => master?,
     };
-    // False if the master has lost messages and reused their offsets. The queue then rewinds.
+    // The master has lost messages that this consumer read, and has reused their offsets, so the offset to commit is
+    // wrong. `verify_continuity` has rewound the queue.
     if !queue.verify_continuity(&master).await? {
         return Err(queue.not_owner_error());
     }
@@ -78,8 +81,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     }
 }
 
-/// One periodic commit. A busy queue commits one-way. An idle queue's offset is also confirmed once, so that a later
-/// stop need not contact the broker.
+/// One periodic commit, which is one-way. If the offset has not moved since the last commit, it is also confirmed once,
+/// so that the consumer can later stop without contacting the broker.
 async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<()> {
     let is_idle = queue.last_commit.lock().await.offset == Some(queue.committable());
     commit(store, queue, CommitKind::Oneway).await?;
@@ -90,17 +93,17 @@ async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<(
 }
 
 /// Commits regularly, and never returns.
-pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
+pub(super) async fn commit_periodically(store: &OffsetStore, queue: &AssignedQueue) {
     let membership = &queue.membership;
-    // Reports an unwritable offset file in the consumer's health, until it is dropped.
-    let mut problem = None;
+    // While this guard exists, the consumer's health report shows that the offset file cannot be written.
+    let mut health_problem = None;
     loop {
         sleep(membership.settings.commit_every).await;
         match periodic_commit(store, queue).await {
-            Ok(()) => problem = None,
+            Ok(()) => health_problem = None,
             Err(error @ Error::Io { .. }) => {
                 let part = ConsumerPart::Queue((*queue.queue).clone());
-                problem
+                health_problem
                     .get_or_insert_with(|| membership.health.indicator(part))
                     .report_failure(&error);
             }

@@ -1,5 +1,5 @@
-//! Concurrent consumption: many handlers run at the same time, and failed messages are sent back to the broker
-//! (`ConsumeMessageConcurrentlyService` of RocketMQ 4.9.8).
+//! Concurrent consumption: many calls of the application's handler run at the same time, and failed messages are sent
+//! back to the broker, which redelivers them later (`ConsumeMessageConcurrentlyService` of RocketMQ 4.9.8).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     loop {
         let taken = queue.take(batch_size.saturating_mul(CALLS_PER_TAKE));
         if taken.is_empty() {
-            queue.arrived.notified().await;
+            queue.messages_arrived.notified().await;
             continue;
         }
         let mut taken = taken.into_iter();
@@ -51,7 +51,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
                 Err(_) => {
                     // Publish the progress so far before waiting for a free handler.
                     finished.flush(&queue);
-                    handler.permit().await
+                    handler.acquire_permit().await
                 }
             };
             if queue.draining.is_cancelled() {
@@ -85,6 +85,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
 #[derive(Default)]
 struct FinishedMessages {
     offsets: Vec<i64>,
+    /// The sum of the messages' handler times. Each counts with the time of its whole batch.
     elapsed: Duration,
 }
 
@@ -108,8 +109,8 @@ impl FinishedMessages {
     }
 }
 
-/// The messages of a fully successful handler call. Empty if any message failed, since those calls are settled message
-/// by message.
+/// The messages of a fully successful handler call. Empty if any message failed: `settle` then handles each message of
+/// that call.
 #[derive(Default)]
 struct ConsumedBatch {
     batch: Vec<Delivery>,
@@ -154,8 +155,8 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
-    // Only a consumed message has no retry delay level.
-    let Some(level) = outcome.level() else {
+    // Every failure has a retry delay level, so `None` means that the message was consumed.
+    let Some(level) = outcome.send_back_level() else {
         membership
             .stats
             .record_consumed(&queue.queue.topic, 1, elapsed);

@@ -33,6 +33,7 @@ struct Checkpoints {
     skipped: Checkpoint,
 }
 
+/// The divergence detector of one queue.
 pub(super) struct Continuity {
     checkpoints: Mutex<Checkpoints>,
     /// The id of the connection on which the checkpoints were last verified.
@@ -97,7 +98,8 @@ impl Continuity {
         }
         match Box::pin(self.find_divergence(core, group, queue, master)).await {
             Ok(None) => {}
-            // Leave the connection unverified, so that the next call repeats the check.
+            // Access was denied, or the broker is busy. Leave the connection unverified, so that the next call repeats
+            // the check.
             Err(error)
                 if error.is_access_failure() || error.code() == Some(response::SYSTEM_BUSY) =>
             {
@@ -115,7 +117,8 @@ impl Continuity {
     }
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
-    /// checkpoint's offset, offsets were reused. The result is never below a checkpoint that has passed.
+    /// checkpoint's offset, offsets were reused, and its offset is returned. The result is never below an earlier
+    /// checkpoint that was found to be valid.
     async fn find_divergence(
         &self,
         core: &Core,

@@ -1,6 +1,6 @@
-//! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer
-//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at the queue's buffer limits, and at the memory budget
-//! that all queues of the consumer share.
+//! The fetch loop of one queue: pulls messages, decompresses them and adds them to the queue's buffer, a `ProcessQueue`
+//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8). It pauses at that buffer's limits, and at the *budget*, the memory
+//! limit that all queues of the consumer share. `Membership` is the consumer's shared state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -36,9 +36,10 @@ const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
 /// Pause if there is no filter server to pull from.
 const NO_FILTER_SERVER_BACKOFF: Duration = Duration::from_secs(3);
-/// Pause after a pull that reached the broker before the heartbeat with the subscription, and how often this may
-/// happen before it is treated like other errors.
+/// A pull is *early* if it reaches the broker before the heartbeat that registers the subscription. This is the pause
+/// after one.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
+/// After this many early pulls in a row, they are treated like other errors.
 const MAX_EARLY_PULLS: u32 = 10;
 /// Pause after a pull that ends with `PullOutcome::TryAgain`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -68,8 +69,9 @@ pub(super) struct Fetcher {
     is_polled: bool,
     /// The id of the broker that the last answer suggested pulling from. 0 is the master.
     suggested_broker: i64,
-    /// Budget reserved for the next pull, after a message of the last answer did not fit and was discarded. Without it,
-    /// all queues would pull for the same free bytes.
+    /// Budget reserved for the next pull, after a message of the last answer did not fit and was discarded. Without
+    /// reservations, all waiting queues would pull as soon as some budget is free, and most would have to discard their
+    /// answers again.
     reservation: Option<MemoryCharge>,
 }
 
@@ -129,11 +131,12 @@ impl Fetcher {
         }
     }
 
-    /// Whether the budget lets this queue grow when it already holds `bytes`. If there are other queues, it may hold no
-    /// more than remains free, so that they can continue when it is stuck.
-    fn may_grow_from(&self, bytes: usize) -> bool {
-        let is_alone = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
-        self.queue.membership.budget.available() > if is_alone { 0 } else { bytes }
+    /// Whether the budget lets this queue buffer more, given that it already holds `held_bytes`. With other queues, it
+    /// may grow only while it holds less than the free budget. So a queue whose messages are not consumed cannot take
+    /// all of it.
+    fn may_grow_from(&self, held_bytes: usize) -> bool {
+        let is_only_queue = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
+        self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
     }
 
     /// Waits until the queue is below its buffer limits and its share of the budget. An empty queue, or one with a
@@ -142,13 +145,13 @@ impl Fetcher {
         let settings = &self.queue.membership.settings;
         let has_room = || {
             self.reservation.is_some()
-                || self.queue.read(|messages| {
+                || self.queue.with_buffer(|messages| {
                     !messages.is_full(&settings.limits)
                         && (messages.len() == 0 || self.may_grow_from(messages.bytes()))
                 })
         };
         while !has_room() {
-            _ = timeout(BUDGET_CHECK_INTERVAL, self.queue.freed.notified()).await;
+            _ = timeout(BUDGET_CHECK_INTERVAL, self.queue.room_freed.notified()).await;
         }
     }
 
@@ -178,7 +181,7 @@ impl Fetcher {
             }
         };
         self.suggested_broker = header.suggest_which_broker_id;
-        let requested_offset = queue.read(ProcessQueue::next_offset);
+        let requested_offset = queue.with_buffer(ProcessQueue::next_offset);
         let (count, unpack_error) =
             self.unpack(&header, records, subscription.as_deref(), reservation);
         stats.record_pull(&queue.queue.topic, count, started.elapsed());
@@ -201,7 +204,7 @@ impl Fetcher {
         self.slot.indicator.report_healthy();
         if count > 0 && !settings.pull_pause.is_zero() {
             sleep(settings.pull_pause).await;
-        } else if queue.read(ProcessQueue::next_offset) == requested_offset {
+        } else if queue.with_buffer(ProcessQueue::next_offset) == requested_offset {
             // Avoid a busy loop with a server that answers an empty pull at once.
             sleep_until(started + MIN_PERIOD).await;
         }
@@ -243,8 +246,8 @@ impl Fetcher {
             ..
         } = &*self.queue.membership;
         let recipient = Recipient::new(&core.settings, group);
-        let held_bytes = self.queue.read(ProcessQueue::bytes);
-        let mut resume_offset = self.queue.read(ProcessQueue::next_offset);
+        let held_bytes = self.queue.with_buffer(ProcessQueue::bytes);
+        let mut resume_offset = self.queue.with_buffer(ProcessQueue::next_offset);
         let mut messages = Vec::new();
         // Counts decompressed bodies against the budget until the queue's buffer takes them over.
         let mut decompressed_charge = budget.charge(0);
@@ -300,9 +303,9 @@ impl Fetcher {
         (count, result.err())
     }
 
-    /// Makes an unreadable message a dead letter. Returns an error instead, which stops the queue at the message, if
-    /// this consumer never creates dead letters on its own, or if a build with another Cargo feature could read the
-    /// message.
+    /// Moves a message that cannot be decompressed to the dead-letter queue. In two cases it returns an error instead,
+    /// which stops the queue at the message: the consumer is of a kind that never dead-letters automatically, or the
+    /// compression format is merely disabled in this build.
     async fn dead_letter(&self, record: MessageView, error: CompressionError) -> Result<()> {
         let Membership {
             core,
@@ -324,6 +327,7 @@ impl Fetcher {
             0,
             0,
         );
+        // Attach the error as the dead letter's reason.
         message.explain(&error);
         SendBack::of(&self.queue.membership)
             .dead_letter(&message)
@@ -337,7 +341,7 @@ impl Fetcher {
     fn unreadable_error(&self, reason: impl ToString) -> Error {
         Error::Unreadable {
             queue: (*self.queue.queue).clone(),
-            offset: self.queue.read(ProcessQueue::next_offset),
+            offset: self.queue.with_buffer(ProcessQueue::next_offset),
             reason: reason.to_string(),
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 
-/// A queue usually changes its owner within this time.
+/// How long it usually takes at most for a queue's lock to pass from one group member to another.
 pub(super) const HANDOVER_TIME: Duration = Duration::from_secs(3);
 /// For how long after a renewal the consumer may commit and start ordered handlers.
 const VALID_FOR: Duration = Duration::from_secs(30);
@@ -52,8 +52,8 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // A concurrent consumer may proceed without the lock, for example if the broker grants none. It counts as
-            // the owner until another member is known to hold the lock.
+            // A concurrent (unordered) consumer may proceed without the lock, for example if the broker grants none. It
+            // counts as the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
     }
@@ -84,12 +84,12 @@ impl Lease {
         }
     }
 
-    /// Whether no other member can have taken over the queue. Meaningful only after this consumer has acquired it.
+    /// Whether this consumer may still act as the queue's owner. Meaningful only after it has acquired the queue.
     pub(super) fn is_owner(&self) -> bool {
         self.0.borrow().is_owner()
     }
 
-    /// Waits until it is certain whether this consumer owns the queue, and returns that.
+    /// Waits until the state shows either ownership or the loss of the lock. Returns true for ownership.
     pub(super) async fn confirm_owner(&self) -> bool {
         let mut state = self.0.clone();
         let certain = state

@@ -1,6 +1,9 @@
 //! Acquires, renews and releases a consumer's queue locks at the brokers (`RebalanceImpl` of RocketMQ 4.9.8). The
 //! holder of a lock owns the queue.
 //!
+//! A "claim" is this consumer's wish to hold a queue's lock, whether or not the broker has granted it yet. A "member"
+//! is a consumer of the same group.
+//!
 //! One task for each broker sends all lock requests, so an unlock never overtakes a lock, and a hung broker does not
 //! delay the others.
 
@@ -116,13 +119,14 @@ impl LockClaim {
             table.released.push(entry);
             // Unlock even if the lock was never granted: a request may be in flight, or its answer may have been lost.
             table.to_unlock.insert(self.queue);
-            // When stopping, wait to unlock all queues in one request. No other member asks for them before this one
+            // While the consumer stops and other claims are still to be released, delay the unlock, so that one request
+            // covers all queues. The delay costs nothing: other members ask for these queues only after this consumer
             // has left the group.
-            let waits_for_others =
+            let has_more_to_release =
                 self.broker_locks.membership.stopping.is_cancelled() && !table.claimed.is_empty();
             table.unlock_due = Some(
                 Instant::now()
-                    + if waits_for_others {
+                    + if has_more_to_release {
                         RETRY_INTERVAL
                     } else {
                         Duration::ZERO
@@ -155,7 +159,7 @@ struct LockTable {
 }
 
 impl LockTable {
-    fn renew_all(&mut self) {
+    fn make_all_due(&mut self) {
         let now = Instant::now();
         self.claimed.values_mut().for_each(|entry| entry.due = now);
     }
@@ -195,9 +199,9 @@ impl BrokerLocks {
     /// the connection closes. Ends when nothing is claimed or left to unlock.
     async fn run(self: Arc<Self>) {
         loop {
-            self.unlock().await;
-            self.lock(LockMode::OnlyIfFree).await;
-            self.lock(LockMode::AlsoFromFormerMembers).await;
+            self.send_due_unlocks().await;
+            self.send_due_locks(LockMode::OnlyIfFree).await;
+            self.send_due_locks(LockMode::AlsoFromFormerMembers).await;
             let (due, connection) = {
                 let mut table = self.table.lock();
                 let Some(due) = table
@@ -220,14 +224,15 @@ impl BrokerLocks {
                 Some(()) = closed => {
                     let mut table = self.table.lock();
                     table.connection = None;
-                    table.renew_all();
+                    table.make_all_due();
                 }
             }
         }
     }
 
-    /// A concurrent consumer takes over from former members once it has waited for `HANDOVER_TIME`, the usual duration
-    /// of an orderly handover. Renewals never do.
+    /// The mode for a claim's next lock request. A concurrent (unordered) consumer takes a lock from a former member
+    /// once it has waited for `HANDOVER_TIME`, the time in which a live owner normally releases a queue. A renewal
+    /// never takes a lock over.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
@@ -241,7 +246,7 @@ impl BrokerLocks {
     }
 
     /// Requests the locks that are due and need this mode, and publishes the results to their leases.
-    async fn lock(&self, mode: LockMode) {
+    async fn send_due_locks(&self, mode: LockMode) {
         let requested_at = Instant::now();
         let queues: Vec<MessageQueue> = {
             let table = self.table.lock();
@@ -260,7 +265,7 @@ impl BrokerLocks {
             // After a reconnect, the locks granted on the old connection are uncertain, so renew them all.
             let before = table.connection.replace(answer.connection.clone());
             if before.is_some_and(|before| before.id() != answer.connection.id()) {
-                table.renew_all();
+                table.make_all_due();
             }
         }
         let now = Instant::now();
@@ -299,7 +304,7 @@ impl BrokerLocks {
     async fn request_locks(&self, queues: &[MessageQueue], mode: LockMode) -> Result<LockAnswer> {
         let core = &self.membership.core;
         let addr = core.master(&queues[0].topic, &self.broker_name).await?;
-        let mut request = self.request(request::LOCK_BATCH_MQ, queues.to_vec());
+        let mut request = self.build_request(request::LOCK_BATCH_MQ, queues.to_vec());
         if mode == LockMode::AlsoFromFormerMembers {
             request = request.with_ext(FROM_FORMER_MEMBERS, "true");
         }
@@ -310,8 +315,8 @@ impl BrokerLocks {
         let body = body_of(&addr, &answer, LockBatchResponseBody::from_json)?;
         Ok(LockAnswer {
             granted: body.lock_ok_mq_set.into_iter().collect(),
-            // The broker echoes the field if it supports takeovers. A lock that it still refuses belongs to a live
-            // member.
+            // The broker echoes `FROM_FORMER_MEMBERS` if the request had it and the broker supports it. In that case,
+            // any lock that was still refused belongs to a live member.
             holder_of_refused: if answer.ext.contains(FROM_FORMER_MEMBERS) {
                 LockHolder::Member
             } else {
@@ -323,7 +328,7 @@ impl BrokerLocks {
 
     /// Sends the pending unlocks if they are due. Retryable failures are retried while the consumer runs, because a
     /// broker keeps its locks across a restart, and the next owner waits for them.
-    async fn unlock(&self) {
+    async fn send_due_unlocks(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
         // `_released` lives until this function ends, so that `LockClaim::release` returns only after the attempt.
         let (queues, _released) = {
@@ -347,7 +352,7 @@ impl BrokerLocks {
             Some(addr) => {
                 core.call(
                     &addr,
-                    self.request(request::UNLOCK_BATCH_MQ, queues.clone()),
+                    self.build_request(request::UNLOCK_BATCH_MQ, queues.clone()),
                     UNLOCK_TIMEOUT,
                 )
                 .await
@@ -369,7 +374,7 @@ impl BrokerLocks {
         }
     }
 
-    fn request(&self, code: i32, queues: Vec<MessageQueue>) -> Command {
+    fn build_request(&self, code: i32, queues: Vec<MessageQueue>) -> Command {
         let body = LockBatchBody {
             client_id: self.membership.core.client_id.clone(),
             consumer_group: self.membership.group.clone(),

@@ -1,14 +1,14 @@
 //! Stores the offsets of a broadcast consumer in a local file, in the format of `LocalFileOffsetStore` of RocketMQ
 //! 4.9.8.
 //!
-//! Each member on a machine has its own file in the group's folder, and locks it. No path contains the client's address, so that
-//! the offsets remain when the address changes.
+//! Each member (consumer instance) of the group on a machine has its own file in the group's folder, and locks it. No
+//! path contains the client's address, so the offsets survive a change of address.
 //!
-//! | file | member |
+//! | file | used by |
 //! |---|---|
-//! | `offsets@NAME.json` | the one with this instance name |
-//! | `offsets.json`, `offsets-2.json`, … | one without a name takes the first that is not locked |
-//! | `inherited.json` | none: a copy of the `offsets.json` that all members share in releases up to 0.1.2 |
+//! | `offsets@NAME.json` | the member with the instance name `NAME` |
+//! | `offsets.json`, `offsets-2.json`, … | unnamed members; each takes the first file that is not locked |
+//! | `inherited.json` | new members, as initial offsets; a copy of the shared file of releases up to 0.1.2 |
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -29,7 +29,7 @@ const FILE_TIME_LAG_MS: i64 = 20;
 #[derive(Clone, Copy)]
 pub(super) struct OffsetEntry {
     pub(super) offset: i64,
-    /// The offset was reached no later than this.
+    /// An upper bound on the time at which the consumer reached `offset`, in ms since 1970.
     pub(super) written_ms: i64,
 }
 
@@ -47,18 +47,21 @@ struct State {
 }
 
 impl OffsetFile {
-    /// Locks and loads this member's file. `starts_at_end` says that a member without offsets would skip all existing
-    /// messages; such a member may then copy the offsets of the last stopped member.
+    /// Locks and loads this member's file.
+    ///
+    /// `starts_at_end` says that the consumer starts at the end of a queue for which it has no offset. If such a
+    /// consumer has no file yet, it may copy the offsets of the most recently stopped member, so that a restart under a
+    /// new name skips no messages.
     pub(super) async fn open(
         folder: PathBuf,
         instance: Option<String>,
         starts_at_end: bool,
     ) -> Result<Arc<Self>> {
-        let what = format!(
+        let operation = format!(
             "opening the broadcast offsets in {} (see ClientBuilder::offset_dir)",
             folder.display()
         );
-        run_blocking(what, move || {
+        run_blocking(operation, move || {
             Self::open_blocking(&folder, instance.as_deref(), starts_at_end)
         })
         .await
@@ -75,21 +78,21 @@ impl OffsetFile {
         folder_lock.lock()?;
         let (legacy_shared, inherited) =
             (folder.join("offsets.json"), folder.join("inherited.json"));
-        // An `offsets.json` without a lock file was written by a release up to 0.1.2. Copy it for all members before
-        // one claims it.
-        if exists(&legacy_shared) && !legacy_shared.with_extension("lock").exists() {
+        // In releases up to 0.1.2, all members shared `offsets.json`, without a lock file. One member is about to claim
+        // that file, so keep a copy from which the others can start.
+        if file_or_backup_exists(&legacy_shared) && !legacy_shared.with_extension("lock").exists() {
             write_file(&inherited, read_file(&legacy_shared)?)?;
         }
         let (path, lock) = claim(folder, instance)?;
         // Choose the file to load: this member's own, or else one to copy from. A missing `inherited.json` reads as
         // empty.
-        let source = if exists(&path) {
+        let source = if file_or_backup_exists(&path) {
             path.clone()
         } else if inherited.exists() || !starts_at_end {
             inherited
         } else {
             // This may be a restart of a member whose instance name changes with each start.
-            last_stopped(folder)?.unwrap_or(inherited)
+            last_stopped_member_file(folder)?.unwrap_or(inherited)
         };
         // The file has no timestamps, so its modification time bounds when the offsets were reached.
         let since_1970 = modified(&source).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -171,13 +174,15 @@ impl OffsetFile {
 }
 
 async fn run_blocking<T: Send + 'static>(
-    what: String,
+    operation: String,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let result = tokio::task::spawn_blocking(work)
         .await
         .map_err(io::Error::other);
-    result.flatten().map_err(|source| Error::io(what, source))
+    result
+        .flatten()
+        .map_err(|source| Error::io(operation, source))
 }
 
 /// Returns the path of this member's file, and its lock.
@@ -231,7 +236,7 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
 }
 
 /// The newest file whose member is not running.
-fn last_stopped(folder: &Path) -> io::Result<Option<PathBuf>> {
+fn last_stopped_member_file(folder: &Path) -> io::Result<Option<PathBuf>> {
     let mut stopped = Vec::new();
     for entry in folder.read_dir()? {
         let path = entry?.path();
@@ -251,7 +256,7 @@ fn modified(path: &Path) -> Option<SystemTime> {
         .ok()
 }
 
-fn exists(path: &Path) -> bool {
+fn file_or_backup_exists(path: &Path) -> bool {
     path.exists() || backup_path(path).exists()
 }
 

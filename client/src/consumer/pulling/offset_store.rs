@@ -1,4 +1,5 @@
-//! Where a consumer's offsets are stored: at the brokers, or in a file if it broadcasts.
+//! Reads and commits a consumer's offsets. They are stored at the brokers or, for a broadcasting consumer, in a local
+//! file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ impl OffsetStore {
         Ok(Self::File(file.await?))
     }
 
-    /// The stored offset. `None` only if there certainly is none.
+    /// The stored offset, or `None` if there is none. A failed lookup is an error, never `None`.
     pub(super) async fn read(&self, queue: &MessageQueue) -> Result<Option<i64>> {
         match self {
             Self::Broker { core, group } => {
@@ -89,7 +90,8 @@ impl OffsetStore {
     }
 }
 
-/// Returns when the route names another master than `addr`. A master that hangs would otherwise hold up the queue's next commit.
+/// Polls the route until it names a master other than `addr`, and then returns the error with which to abandon the
+/// commit. Without this, a hung master would block the queue's next commit until the timeout, even after a failover.
 async fn wait_for_new_master(core: &Core, queue: &MessageQueue, addr: &str) -> Error {
     let started = tokio::time::Instant::now();
     loop {

@@ -29,7 +29,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         health,
         ..
     } = &*queue.membership;
-    // Reports a repeatedly failing message in the consumer's health, until it is dropped.
+    // While this is `Some`, the consumer's health reports a message that fails repeatedly.
     let mut stall_indicator = None;
     // The outer `None` means that the queue is draining, the inner one that its lock is lost.
     while let Some(Some(permit)) = queue
@@ -51,7 +51,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
             Outcome::Done => stats.record_consumed(&queue.queue.topic, 1, handled.elapsed),
             _ => stats.record_failure(&queue.queue.topic, handled.elapsed),
         }
-        if outcome == Outcome::Done || give_up(&queue.membership, &delivery, outcome).await {
+        if outcome == Outcome::Done || try_give_up(&queue.membership, &delivery, outcome).await {
             stall_indicator = None;
             queue.finish([offset]);
             continue;
@@ -74,7 +74,10 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
             });
         }
         queue.put_back(vec![delivery]);
-        let pause = outcome.delay().unwrap_or(settings.suspend).max(MIN_PERIOD);
+        let pause = outcome
+            .delay()
+            .unwrap_or(settings.suspend_time)
+            .max(MIN_PERIOD);
         queue
             .draining
             .run_until_cancelled(tokio::time::sleep(pause))
@@ -87,12 +90,13 @@ async fn wait_until_ready(
     queue: &AssignedQueue,
     handler: &Handler,
 ) -> Option<OwnedSemaphorePermit> {
-    while queue.read(ProcessQueue::waiting_count) == 0 {
-        queue.arrived.notified().await;
+    while queue.with_buffer(ProcessQueue::waiting_count) == 0 {
+        queue.messages_arrived.notified().await;
     }
     loop {
-        let permit = handler.permit().await;
-        // A queue without a lease is not shared with the group, and needs no lock.
+        let permit = handler.acquire_permit().await;
+        // Proceed if this member holds the queue's lock at the broker (the lease), or needs none because the queue is
+        // not shared with the group.
         if queue.lease.as_ref().is_none_or(Lease::is_owner) {
             return Some(permit);
         }
@@ -106,7 +110,7 @@ async fn wait_until_ready(
 
 /// Makes a message a dead letter if it is rejected or has failed too often. Returns whether the queue may move past the
 /// message.
-async fn give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome) -> bool {
+async fn try_give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome) -> bool {
     let is_rejected = outcome == Outcome::Reject;
     if membership.settings.broadcast {
         if is_rejected {

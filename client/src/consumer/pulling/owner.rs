@@ -1,8 +1,10 @@
-//! The task that manages one assigned queue: it locks the queue, reads its offset, consumes it, drains it (waits for
-//! the messages in progress), commits, and unlocks it. A rebalance and a stop end the task in the same way, by revoking
-//! the queue's slot.
+//! The task that manages one assigned queue: it locks the queue at the broker, reads its offset, consumes it, drains it
+//! (waits for the messages in progress), commits, and unlocks it. The next owner reads the offset only after it has the
+//! lock, so it does not get consumed messages again.
 //!
-//! The next owner reads the offset only after it has the lock, so it does not get consumed messages again.
+//! A `QueueSlot` stands for the queue's assignment to this consumer; a rebalance or a stop ends the task by revoking
+//! it. A `Lease` tracks the state of the lock. An `AssignedQueue` is the state of consuming the queue from one start
+//! offset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::commit::{commit, finalize_commits, keep_committed};
+use super::commit::{commit, commit_periodically, finalize_commits};
 use super::continuity::Continuity;
 use super::fetch::{Fetcher, SharedFetchState};
 use super::lease::{HANDOVER_TIME, Lease, LockHolder, LockState};
@@ -54,6 +56,7 @@ pub(super) struct StageTrackers {
     /// The first attempt to acquire the queue.
     pub(super) acquiring: TaskTracker,
     pub(super) draining: TaskTracker,
+    /// The final commit and the unlock.
     pub(super) handing_over: TaskTracker,
 }
 
@@ -121,7 +124,7 @@ impl QueueRunner {
             self.wait_for_lock(slot, lease.clone(), tokens).await;
         }
         let start = loop {
-            match self.start_offsets.find(&slot.queue).await {
+            match self.start_offsets.resolve(&slot.queue).await {
                 Ok(start) => break start,
                 Err(error) => slot.indicator.report_failure(&error),
             }
@@ -145,8 +148,9 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// Waits for the queue's lock. A concurrent consumer proceeds without it in two cases: the broker grants no locks,
-    /// as a slave does; or the drain time has passed and the broker does not say whether the holder is alive.
+    /// Waits for the queue's lock. An ordered consumer waits indefinitely. A concurrent one proceeds without the lock
+    /// if the broker grants no locks (as on a slave), or if the drain time has passed and the broker does not say
+    /// whether the holder is alive.
     async fn wait_for_lock(&self, slot: &QueueSlot, mut lease: Lease, tokens: &mut StageTokens) {
         let Membership { core, settings, .. } = &*self.membership;
         let started = Instant::now();
@@ -234,7 +238,8 @@ impl QueueRunner {
                 continuity,
                 queue.lease.clone(),
             );
-            // If a revocation cut the wait above short, the reopened queue's tracker must still cover the old tasks.
+            // If the slot was revoked during the wait above, old handlers may still run. Track them in the reopened
+            // queue, so that the lock is not released before they end.
             reopened
                 .tasks
                 .spawn(async move { queue.tasks.wait().await });
@@ -305,7 +310,7 @@ impl QueueRunner {
             }
             () = drained => EndReason::Drained,
             () = report_stalls(queue, self.handler.is_none()) => unreachable!("it never returns"),
-            () = keep_committed(&self.store, queue) => unreachable!("it never returns"),
+            () = commit_periodically(&self.store, queue) => unreachable!("it never returns"),
         };
         queue.draining.cancel();
         queue.cancelled.cancel();
@@ -342,7 +347,8 @@ impl QueueRunner {
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {
-            // The drain time comes on top, so that a handler that has timed out can send its message back.
+            // The drain time below is added to this wait, so that a handler that has timed out can still send its
+            // message back for a retry.
             _ = timeout(settings.handler_timeout(), stopping.cancelled()).await;
         }
         sleep(settings.drain()).await;
@@ -354,7 +360,7 @@ impl QueueRunner {
         queue.tasks.wait().await;
         let finished = async {
             while queue.phase() == Phase::Open && queue.has_in_flight() {
-                queue.freed.notified().await;
+                queue.room_freed.notified().await;
             }
         };
         if self.handler.is_none() {

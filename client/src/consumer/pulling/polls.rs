@@ -1,5 +1,7 @@
-//! Implements `PullConsumer::poll`. Each clone of the consumer has a `Poller`, and the polled messages are tracked for
-//! each clone, so that a clone commits only its own messages and those of a dropped clone can be redelivered.
+//! Implements `PullConsumer::poll`. The application may clone the consumer; each clone has a `Poller`, and all share
+//! one `PollState`. A polled batch stays *unfinished* until it is marked as consumed, which lets its offsets be
+//! committed. Batches are tracked for each clone, so that a clone commits only its own messages and those of a dropped
+//! clone can be redelivered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +22,11 @@ pub(in crate::consumer) struct PollState {
     orphaned: Mutex<Option<OrphanedBatches>>,
 }
 
-/// The batches of a dropped clone that was the only poller, if the application still holds the messages. This indicates
-/// a program that clones the consumer for each call, so the next new clone adopts the batches.
+/// The unfinished batches of a dropped clone, kept for a later clone to adopt.
+///
+/// Some programs clone the consumer for each call, as in `consumer.clone().poll(..)`. Redelivering at each drop would
+/// give them the same messages forever. The pattern is recognised by the dropped clone being the only poller while the
+/// application still holds its messages.
 struct OrphanedBatches {
     batches: Vec<Batch>,
     /// Pollers with this id or a higher one were created after the drop.
@@ -80,7 +85,8 @@ impl Poller {
         }
     }
 
-    /// Adopts or redelivers any orphaned batches. Call this before each poll and its automatic commit.
+    /// Registers this poller, and takes any orphaned batches: adopts them if it was created after their drop, and
+    /// redelivers them otherwise. Call this before each poll and its automatic commit.
     pub(in crate::consumer) fn begin_poll(&self) {
         let mut unfinished = self.polls.unfinished.lock();
         let own_batches = unfinished.entry(self.id).or_default();
@@ -121,8 +127,8 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// As [`Self::finish_own`]. If this clone has never polled, finishes the messages of all other pollers instead,
-    /// provided that there are at most `max_others` pollers.
+    /// As [`Self::finish_own`]. A clone that has never polled acts for the others, for example to commit or shut down:
+    /// it finishes their messages, provided that there are at most `max_others` pollers.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();

@@ -1,5 +1,8 @@
 //! `AssignedQueue`: the state of a queue while this consumer owns it, chiefly the buffer of messages between pull and
-//! commit. A seek replaces the whole `AssignedQueue`.
+//! commit.
+//!
+//! Before a queue is given up, it is *drained*: nothing more is pulled or handed to the application, and the messages
+//! in progress may finish. A seek also drains the queue, and then replaces the whole `AssignedQueue`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,8 +30,8 @@ pub(super) enum Phase {
     Open,
     /// A seek to this offset is pending. The messages pulled so far are discarded.
     SeekingTo(i64),
-    /// The final offset is fixed. A message that is finished later will be redelivered, which is reported once as a
-    /// lost commit.
+    /// The consumer has given up the queue, and the offset to commit can no longer advance. A message that is finished
+    /// now will be redelivered. The first such case is reported to the application as a lost commit.
     Closed {
         has_reported_loss: bool,
     },
@@ -36,7 +39,7 @@ pub(super) enum Phase {
 
 struct State {
     phase: Phase,
-    /// All unfinished messages. `waiting_count()` counts those that are not handed out yet.
+    /// All unfinished messages, whether or not they have been handed to the application.
     messages: ProcessQueue<Delivery>,
     /// The buffered bytes, counted against the consumer's memory budget.
     charge: MemoryCharge,
@@ -52,6 +55,7 @@ pub(super) struct LastCommit {
 }
 
 pub(in crate::consumer) struct AssignedQueue {
+    /// The consumer's shared state: its group, settings, memory budget and health.
     pub(super) membership: Arc<Membership>,
     pub(in crate::consumer) queue: Arc<MessageQueue>,
     /// The state of the queue's lock at the broker. `None` if the consumer does not share queues with its group.
@@ -62,10 +66,10 @@ pub(in crate::consumer) struct AssignedQueue {
     /// Locked during a commit, so that an older offset never follows a newer one.
     pub(super) last_commit: tokio::sync::Mutex<LastCommit>,
     /// Notified when there are messages to consume.
-    pub(super) arrived: Notify,
+    pub(super) messages_arrived: Notify,
     /// Notified when there may be room for a pull, or a drain may be complete.
-    pub(super) freed: Notify,
-    /// Cancelled to start a *drain*: nothing more is pulled or handed out, and the messages in progress may finish.
+    pub(super) room_freed: Notify,
+    /// Cancelled to start the drain.
     pub(super) draining: CancellationToken,
     /// Cancels all tasks of the queue, also running handlers.
     pub(super) cancelled: CancellationToken,
@@ -102,8 +106,8 @@ impl AssignedQueue {
             continuity,
             state: Mutex::new(state),
             last_commit: tokio::sync::Mutex::new(last_commit),
-            arrived: Notify::new(),
-            freed: Notify::new(),
+            messages_arrived: Notify::new(),
+            room_freed: Notify::new(),
             draining,
             cancelled: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -117,7 +121,7 @@ impl AssignedQueue {
             .spawn(self.cancelled.clone().run_until_cancelled_owned(task));
     }
 
-    /// Starts a task that the drain does not wait for.
+    /// Starts a task that is cancelled as soon as the drain begins.
     pub(super) fn spawn_until_draining(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks
             .spawn(self.draining.clone().run_until_cancelled_owned(task));
@@ -127,7 +131,7 @@ impl AssignedQueue {
         self.state.lock().phase
     }
 
-    pub(in crate::consumer) fn read<T>(
+    pub(in crate::consumer) fn with_buffer<T>(
         &self,
         read: impl FnOnce(&ProcessQueue<Delivery>) -> T,
     ) -> T {
@@ -136,12 +140,12 @@ impl AssignedQueue {
 
     /// The offset that may be committed now.
     pub(in crate::consumer) fn committable(&self) -> i64 {
-        self.read(ProcessQueue::committable_offset)
+        self.with_buffer(ProcessQueue::committable_offset)
     }
 
     /// Whether the application has messages that it has not finished.
     pub(super) fn has_in_flight(&self) -> bool {
-        self.read(|messages| messages.len() > messages.waiting_count())
+        self.with_buffer(|messages| messages.len() > messages.waiting_count())
     }
 
     /// Adds pulled messages. The next pull starts at `next`.
@@ -153,7 +157,7 @@ impl AssignedQueue {
         if let Some(last) = messages.last() {
             self.continuity
                 .record_pulled(last.queue_offset(), last.stored_ms());
-            self.arrived.notify_one();
+            self.messages_arrived.notify_one();
         }
         self.continuity.advance_to(next);
         let sized = messages
@@ -184,8 +188,8 @@ impl AssignedQueue {
             .into_iter()
             .map(|message| (message.queue_offset(), message));
         self.state.lock().messages.put_back(messages.collect());
-        self.arrived.notify_one();
-        self.freed.notify_one();
+        self.messages_arrived.notify_one();
+        self.room_freed.notify_one();
     }
 
     /// Marks messages as consumed. This may allow a higher commit, and makes room for other messages.
@@ -202,7 +206,7 @@ impl AssignedQueue {
                 if !state.messages.is_full(&self.membership.settings.limits)
                     || has_none_in_flight && self.draining.is_cancelled()
                 {
-                    self.freed.notify_one();
+                    self.room_freed.notify_one();
                 }
             }
             Phase::Closed { has_reported_loss } if !*has_reported_loss => {
@@ -236,14 +240,17 @@ impl AssignedQueue {
         is_open
     }
 
-    /// Moves to offset `to` because the broker's queue has changed. `min_offset` is that of the broker's oldest
+    /// Continues at offset `to`, because the broker's queue has changed. `min_offset` is that of the broker's oldest
     /// message.
     ///
-    /// A gap of deleted messages is simply skipped. Any other move is a seek, which discards the buffer, so a backward
-    /// seek also goes back to the first unfinished message. No seek is made if the queue is closed or already seeking.
+    /// - Forwards over messages that the broker has deleted: only the next pull offset changes, and the buffer is kept.
+    /// - Any other move is a seek, which discards the buffer. A backward seek therefore goes back at least to the first
+    ///   unfinished message, so that no discarded message is skipped.
+    ///
+    /// No seek is made if the queue is closed or already seeking.
     pub(super) fn correct_offset(&self, to: i64, min_offset: i64) {
         let Membership { group, health, .. } = &*self.membership;
-        let from = self.read(ProcessQueue::next_offset);
+        let from = self.with_buffer(ProcessQueue::next_offset);
         if to > from && to <= min_offset {
             // The broker has deleted old messages. Those that were pulled before are still consumed.
             self.put(Vec::new(), to);
@@ -270,7 +277,7 @@ impl AssignedQueue {
             .continuity
             .check(core, group, &self.queue, master)
             .await?;
-        // A minimum offset of 0 rules out the "deleted messages" case, and so forces a seek.
+        // Pass 0 as `min_offset`, so that `correct_offset` always seeks.
         Ok(divergence_offset
             .inspect(|offset| self.correct_offset(*offset, 0))
             .is_none())

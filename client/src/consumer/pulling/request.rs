@@ -23,7 +23,7 @@ use crate::filter::Subscription;
 use crate::process_queue::ProcessQueue;
 use crate::route::{Route, address_to_read};
 
-/// Part of the remark with which a filter server asks for the filter.
+/// A filter server that lacks the subscription's filter refuses the pull with an error remark that contains this text.
 const UPLOAD_FIRST: &str = "upload first";
 
 pub(super) enum PullOutcome {
@@ -43,6 +43,7 @@ pub(super) struct Pull<'a> {
     pub(super) broker_id: i64,
     /// Whether the application polls for messages, instead of having a handler.
     pub(super) is_polled: bool,
+    /// Reports whether pulls for this queue are working, for the consumer's status.
     pub(super) indicator: &'a HealthIndicator,
     pub(super) filter_servers: &'a FilterServers,
 }
@@ -53,6 +54,7 @@ struct PullTarget<'r> {
 }
 
 impl Pull<'_> {
+    /// The consumer's shared state as a member of its group.
     fn membership(&self) -> &Membership {
         &self.queue.membership
     }
@@ -73,29 +75,31 @@ impl Pull<'_> {
         let broker = self
             .choose_broker(&route)
             .ok_or_else(|| Error::broker_not_found(&self.queue.queue.broker_name))?;
-        // If the master has lost messages and reused their offsets, the check rewinds the queue and returns false.
+        // After a failover, the new master may lack messages that were already pulled, and reuse their offsets for
+        // other messages. In that case `verify_continuity` rewinds the queue and returns false.
         if !broker.is_slave && !self.queue.verify_continuity(broker.addr).await? {
             return Ok(PullOutcome::TryAgain);
         }
-        let request = self.request(&broker);
+        let request = self.build_request(&broker);
         let has_alternative = |route: &Route| {
             self.choose_broker(route)
                 .is_some_and(|current| current.addr != broker.addr)
         };
         let pulled = if self.has_uploaded_filter() {
-            // Monitor the broker too, since it may hang while its filter server answers. The hold time is zero so that
-            // a successful probe of the broker does not count as an accepted pull.
-            let at_broker = LongPoll {
+            // The broker may hang while its filter server still answers, so watch the broker too, and give up the pull
+            // if another broker can take over. With a nonzero hold time, the watcher would take a successful probe of
+            // the broker as proof that the pull was accepted, although the pull went to the filter server.
+            let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
             };
             let failover = self
                 .membership()
                 .liveness
-                .wait_for_failover(at_broker, || self.route_matches(has_alternative));
+                .wait_for_failover(broker_watch, || self.route_matches(has_alternative));
             tokio::select! {
                 biased;
-                pulled = Box::pin(self.through_filter_server(&route, broker.addr, request)) => pulled?,
+                pulled = Box::pin(self.pull_through_filter_server(&route, broker.addr, request)) => pulled?,
                 () = failover => PullOutcome::TryAgain,
             }
         } else {
@@ -113,8 +117,8 @@ impl Pull<'_> {
         }
     }
 
-    /// The suggested member of the queue's broker set (a master, with id 0, and its slaves), or another one if it
-    /// hangs.
+    /// Chooses among the queue's master (id 0) and slaves: the broker that the last answer suggested, or another if
+    /// that one is unresponsive.
     fn choose_broker<'r>(&self, route: &'r Route) -> Option<PullTarget<'r>> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
@@ -132,7 +136,7 @@ impl Pull<'_> {
         Some(PullTarget { addr, is_slave })
     }
 
-    fn request(&self, broker: &PullTarget<'_>) -> Command {
+    fn build_request(&self, broker: &PullTarget<'_>) -> Command {
         let Membership {
             group, settings, ..
         } = self.membership();
@@ -152,9 +156,9 @@ impl Pull<'_> {
             consumer_group: group,
             topic: self.topic(),
             queue_id: self.queue.queue.queue_id,
-            queue_offset: self.queue.read(ProcessQueue::next_offset),
+            queue_offset: self.queue.with_buffer(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
-            // `true` enables long polling.
+            // The arguments are: commit offset, long poll, subscription included, class filter, lite pull.
             sys_flag: pull::build(commit, true, send_expression, has_uploaded_filter, false),
             commit_offset: if commit { committable } else { 0 },
             suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
@@ -229,7 +233,7 @@ impl Pull<'_> {
     }
 
     /// Pulls through one of the broker's filter servers, and uploads the filter if that server asks for it.
-    async fn through_filter_server(
+    async fn pull_through_filter_server(
         &self,
         route: &Route,
         broker: &str,

@@ -1,5 +1,7 @@
-//! Failed messages: sends them back to the broker, or sends a copy to the group's retry topic
-//! (`DefaultMQPushConsumerImpl` of RocketMQ 4.9.8).
+//! Arranges the retry or dead-lettering of messages that a consumer has failed to process (`DefaultMQPushConsumerImpl`
+//! of RocketMQ 4.9.8). There are two ways. A *send-back* request asks the broker to requeue its stored record.
+//! Otherwise the client sends a *copy* to the group's retry topic. A delay *level* is an index into the broker's fixed
+//! list of delays.
 
 use std::time::Duration;
 
@@ -39,8 +41,8 @@ impl<'a> SendBack<'a> {
         }
     }
 
-    /// Asks the broker to deliver a message again after the delay of a level. 0: the delay depends on the number of
-    /// failures. −1: make it a dead letter.
+    /// Asks the broker to redeliver a message after the delay of `level`. With level 0, the broker derives the delay
+    /// from the number of failures. Level −1 makes the message a dead letter.
     pub(super) async fn retry_at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
         match self.request_send_back(delivery, level).await {
             Ok(()) => Ok(()),
@@ -54,8 +56,8 @@ impl<'a> SendBack<'a> {
         }
     }
 
-    /// Makes a message a dead letter. If it was retried in this process, a copy is sent first, because a send-back
-    /// request would omit those retries from the attempt count.
+    /// Makes a message a dead letter. The broker's record does not count retries made within this process. So if there
+    /// were any, this sends a copy with the true count, and falls back to a send-back only if that fails.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_to_retry_topic(delivery, None).await.is_ok() {
             return Ok(());
@@ -69,8 +71,8 @@ impl<'a> SendBack<'a> {
         if delivery.attempts() >= limit {
             return self.retry_at_level(delivery, -1).await;
         }
-        // `CONSUMER_SEND_MSG_BACK` supports only delay levels, so send a copy. The broker applies the limit to a copy
-        // one attempt earlier, hence the + 1.
+        // A send-back supports only delay levels, so send a copy with a timer. The copy's attempt count already
+        // includes this failure, so raise the limit by one, or the broker would dead-letter it one attempt early.
         let delay_property = (property::TIMER_DELAY_MS, ms_text(delay));
         self.send_copy(delivery, limit.saturating_add(1), Some(delay_property))
             .await

@@ -61,7 +61,7 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
 /// Whether the queue has nothing to hand out, and no room for more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
     let membership = &queue.membership;
-    queue.read(|messages| {
+    queue.with_buffer(|messages| {
         let is_full = messages.is_full(&membership.settings.limits)
             || messages.bytes() >= membership.budget.available();
         messages.waiting_count() == 0 && is_full

@@ -1,7 +1,11 @@
 //! Determines the offset at which a consumer starts in a queue (`RebalancePushImpl` of RocketMQ 4.9.8).
 //!
-//! A queue may be acquired long after the subscription. So that no message sent in between is skipped, the queues' end
-//! offsets are recorded at subscription time, as fallbacks for queues without a stored offset.
+//! A consumer normally starts at the group's stored offset. Without one it uses the queue's *fallback*, which follows
+//! from `StartFrom`. A rebalance may assign a queue long after the subscription, and starting at the queue's end then
+//! would skip the messages sent in between. So fallbacks are recorded at subscription time.
+//!
+//! A stored offset of 0 is ambiguous: a broker also answers 0 for a recently created queue in which the group has
+//! committed nothing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,8 +25,8 @@ use crate::core::Core;
 use crate::error::Result;
 use crate::queue_offsets::OffsetSource;
 
-/// Timeout of the offset lookups, which limits how long one broker can delay the start at the others.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of the offset lookups. It limits how long an unresponsive broker delays consumption from the other brokers.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a queue's end offset is unavailable, the consumer starts at the subscription time minus this margin for a slow
 /// broker clock.
 const CLOCK_MARGIN_MS: i64 = 60_000;
@@ -56,7 +60,7 @@ pub(super) struct StartOffsets {
     membership: Arc<Membership>,
     store: OffsetStore,
     /// By topic: ensures that the fallbacks are recorded only once.
-    snapshots: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
+    recorded_topics: Mutex<HashMap<String, Arc<OnceCell<()>>>>,
     /// A queue with neither a stored offset nor an entry here is read from its beginning: it was added later, or its
     /// broker has lost an offset that this consumer had seen.
     fallbacks: Mutex<BTreeMap<MessageQueue, Fallback>>,
@@ -67,28 +71,29 @@ impl StartOffsets {
         Self {
             membership,
             store,
-            snapshots: Mutex::default(),
+            recorded_topics: Mutex::default(),
             fallbacks: Mutex::default(),
         }
     }
 
     /// Records the fallbacks for a topic's current queues. Only the first call for a topic has an effect.
-    pub(super) async fn snapshot(&self, topic: &str) {
-        let snapshot = self
-            .snapshots
+    pub(super) async fn record_fallbacks_once(&self, topic: &str) {
+        let once = self
+            .recorded_topics
             .lock()
             .entry(topic.to_owned())
             .or_default()
             .clone();
-        snapshot.get_or_init(|| self.record_fallbacks(topic)).await;
+        once.get_or_init(|| self.record_fallbacks(topic)).await;
     }
 
     async fn record_fallbacks(&self, topic: &str) {
         let Membership { core, settings, .. } = &*self.membership;
         let has_local_offsets =
             matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
-        // Without fallbacks, queues that lack an offset are read from the beginning. That suits a topic that this
-        // broadcast member has read before, and the retry topic, whose messages must all be consumed.
+        // Record no fallbacks, so that queues without an offset are read from the beginning. That is right for the
+        // retry topic, whose messages must all be consumed, and for a topic that this broadcasting consumer (which
+        // keeps its offsets in a file) has read before.
         if has_local_offsets || topic.starts_with(name::RETRY_PREFIX) {
             return;
         }
@@ -102,7 +107,7 @@ impl StartOffsets {
                 let by_time = Fallback::Time(now_ms() - CLOCK_MARGIN_MS);
                 let ends = queues
                     .iter()
-                    .map(|queue| core.max_offset(OffsetSource::Master, queue, SNAPSHOT_TIMEOUT));
+                    .map(|queue| core.max_offset(OffsetSource::Master, queue, LOOKUP_TIMEOUT));
                 join_all(ends)
                     .await
                     .into_iter()
@@ -128,27 +133,29 @@ impl StartOffsets {
     async fn has_offset(&self, queue: &MessageQueue) -> Result<bool> {
         match &self.store {
             OffsetStore::Broker { core, group } => {
-                core.has_stored_offset(group, queue, SNAPSHOT_TIMEOUT).await
+                core.has_stored_offset(group, queue, LOOKUP_TIMEOUT).await
             }
             OffsetStore::File(file) => Ok(file.read(queue).is_some()),
         }
     }
 
     /// Determines a queue's start offset, and discards its fallback, which applies only once.
-    pub(super) async fn find(&self, queue: &MessageQueue) -> Result<StartOffset> {
+    pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
         // even if the lookup fails, so that a topic that appears later is read from its beginning.
         let route = self.membership.core.route(&queue.topic).await;
-        self.snapshot(&queue.topic).await;
+        self.record_fallbacks_once(&queue.topic).await;
         route?;
         let start = self.choose(queue, self.store.read(queue).await?).await?;
         self.fallbacks.lock().remove(queue);
         Ok(start)
     }
 
-    /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that starts
-    /// later and acquires such a queue first would begin at a later end. If a broker did not return its end offsets,
-    /// this does nothing, to avoid waiting for it again; each queue's owner commits instead.
+    /// Commits the recorded end offsets of the queues in which the group has no offset. Otherwise a member that
+    /// subscribes later could be assigned such a queue, start at a later end, and skip messages.
+    ///
+    /// Does nothing unless all fallbacks are end offsets. If a lookup has failed, that avoids waiting for the same
+    /// broker again. Each queue's offset is then committed when the queue is assigned.
     pub(super) async fn commit_end_offsets(&self, topic: &str) {
         let fallbacks = self.fallbacks_of(topic);
         if !fallbacks
@@ -192,14 +199,16 @@ impl StartOffsets {
         let fallback = self.fallbacks.lock().get(queue).copied();
         Ok(match (stored, fallback) {
             (Some(offset @ 1..), _) => StartOffset::Stored(offset),
-            // `has_offset` distinguishes a committed 0 from a broker's default answer.
+            // A new group starts at its configured time, unless it has really committed an offset by now.
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
             }
-            // A broker also answers 0 for a recently created queue without a stored offset, so 0 must be committed.
+            // Start at 0. Even a stored 0 counts as chosen, since it may be the broker's default answer, and still has
+            // to be committed.
             (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => StartOffset::Chosen(0),
-            // The group is not new, only this broker is, so none of its messages may be skipped.
-            _ if self.is_added_later(queue).await => StartOffset::Chosen(0),
+            // The queue's broker joined after the group began to consume the topic. All its messages are new to the
+            // group, so ignore the fallback.
+            _ if self.is_broker_newer_than_group(queue).await => StartOffset::Chosen(0),
             (_, Some(Fallback::Offset(offset))) => StartOffset::Chosen(offset),
             (_, Some(Fallback::Time(time) | Fallback::TimeOfNewGroup(time))) => {
                 self.at_time(queue, time).await?
@@ -216,12 +225,12 @@ impl StartOffsets {
         ))
     }
 
-    async fn is_added_later(&self, queue: &MessageQueue) -> bool {
+    async fn is_broker_newer_than_group(&self, queue: &MessageQueue) -> bool {
         let OffsetStore::Broker { core, group } = &self.store else {
             return false;
         };
         // On a timeout, prefer delivering old messages to skipping new ones.
-        tokio::time::timeout(SNAPSHOT_TIMEOUT, is_at_added_broker(core, group, queue))
+        tokio::time::timeout(LOOKUP_TIMEOUT, is_at_added_broker(core, group, queue))
             .await
             .unwrap_or(true)
     }
@@ -254,7 +263,8 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
-            // If the message nearest to that time is our queue's first, the queue is taken to have begun later.
+            // Look up the time of that last consumed message in our queue. If the result is the queue's first offset,
+            // the queue is taken to have begun after it.
             let nearest_offset = core
                 .offset_at(
                     OffsetSource::Master,

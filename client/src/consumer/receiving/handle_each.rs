@@ -1,5 +1,8 @@
 //! The dispatch loop of a push consumer in receive mode (RocketMQ's POP). It requests as many messages as there are
 //! free handlers, and *settles* each message by the handler's outcome: acknowledges, retries or rejects it.
+//!
+//! Each handler call holds a *permit*, which limits concurrency. The `Inbox` fetches the messages, and a `Taken` is a
+//! received message that is not settled yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +21,9 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::error::Error;
 
-/// A handler call keeps its permit while its messages are settled, so that the consumer does not outrun the broker.
-/// After this time the permit is released, so that other brokers' messages can be handled.
+/// A handler call keeps its permit while its messages are settled, so that unsettled messages do not pile up. If
+/// settling takes longer than this, the permit is released, so that one slow broker does not block the messages of the
+/// others.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Handler>) {
@@ -29,12 +33,12 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
         suspended,
         ..
     } = inbox.membership();
-    // Count this loop as a running handler, so that a stop keeps waiting while the loop can still start a call.
+    // Count this loop as a running handler, so that a shutdown keeps waiting while the loop can still start a call.
     let _running = inbox.handlers.token();
     let mut suspended = suspended.subscribe();
     loop {
         // Request messages only when a handler is free, the memory budget has room, and the consumer is not suspended.
-        drop(handler.permit().await);
+        drop(handler.acquire_permit().await);
         budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
         let max = (handler.permits.available_permits().max(1) * settings.handler_batch)
@@ -46,11 +50,11 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
         let mut messages = match received {
             Ok(messages) => messages.into_iter(),
             Err(Error::Closed) => return,
-            // The inbox reports errors, and pauses after them.
+            // The inbox has reported the error, and backs off before its next request.
             Err(_) => continue,
         };
         while messages.len() > 0 {
-            let permit = handler.permit().await;
+            let permit = handler.acquire_permit().await;
             let batch = messages.by_ref().take(settings.handler_batch).collect();
             inbox.handlers.spawn(handle(
                 inbox.settler.clone(),
@@ -75,7 +79,8 @@ async fn handle(
         .collect();
     let handled = tokio::select! {
         biased;
-        // A stop has given up waiting for handlers. The broker takes the messages back when this member leaves.
+        // The shutdown has stopped waiting for handlers. The broker takes the messages back when this consumer leaves
+        // its group.
         () = settler.drained.cancelled() => return,
         handled = handler.call(messages[0].queue(), &deliveries) => handled,
     };
@@ -93,7 +98,8 @@ async fn handle(
     }
 }
 
-/// Sends a message's outcome to its broker. A final failure means a redelivery, and is reported as a lost commit.
+/// Sends a message's outcome to its broker. If that fails for good, the message will be redelivered, and the
+/// application is told so with a "lost commit" error.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {
@@ -101,13 +107,16 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
             Outcome::Retry => message.retry().await,
             Outcome::RetryAtLevel(level) => {
                 // `delay` is `Some` if the level encodes a custom delay from `Outcome::retry_after`.
-                let delay = outcome.delay().unwrap_or_else(|| delay_of(level));
+                let delay = outcome
+                    .delay()
+                    .unwrap_or_else(|| default_delay_of_level(level));
                 message.retry_after(delay.min(MAX_INVISIBLE)).await
             }
             Outcome::Reject => message.reject().await,
         };
         match settled {
-            // Keep trying: the broker keeps extending the message's invisible time, so no other member gets it.
+            // Retry a transient error. Giving up would strand the message: the broker keeps extending its invisible
+            // time, so no other consumer would get it.
             Err(error) if is_transient(&error) && !membership.stopping.is_cancelled() => {}
             Err(error) => {
                 return membership.health.report_lost_commit(
@@ -121,7 +130,7 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     }
 }
 
-fn delay_of(level: i32) -> Duration {
+fn default_delay_of_level(level: i32) -> Duration {
     let levels = DelayLevels::default();
     Duration::from_millis(
         levels

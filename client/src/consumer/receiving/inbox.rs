@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::receipt::{Settler, VisibilityChange, is_transient};
-use super::source::{FetchKind, MessageSource, SourceKey, warn_unless_returned};
+use super::source::{FetchKind, MessageSource, SourceKey, warn_if_return_failed};
 use super::taken::Taken;
 use crate::consumer::handler::CANCEL_TIMEOUT;
 use crate::consumer::membership::{Membership, SubscribedTopic};
@@ -44,7 +44,7 @@ pub(in crate::consumer) struct Inbox {
     pub(super) settler: Arc<Settler>,
     receiving: ReceiveSettings,
     state: Mutex<State>,
-    changed: Notify,
+    state_changed: Notify,
     requests: TaskTracker,
     pub(super) handlers: TaskTracker,
 }
@@ -75,6 +75,7 @@ enum Activity {
 }
 
 struct BufferedMessage {
+    /// A received message with its receipt handle.
     message: Taken,
     arrived_at: Instant,
 }
@@ -93,7 +94,7 @@ impl Inbox {
             }),
             receiving,
             state: Mutex::default(),
-            changed: Notify::new(),
+            state_changed: Notify::new(),
             requests: TaskTracker::new(),
             handlers: TaskTracker::new(),
         })
@@ -108,8 +109,8 @@ impl Inbox {
         self.settler.held.load(Ordering::Relaxed)
     }
 
-    /// Waits, for up to `ANSWER_TIMEOUT`, until the brokers have fixed the group's start offsets in the subscribed
-    /// topics. At a broker that has not returned its queues' end offsets by then, a new group reads from the beginning.
+    /// Waits, for up to `ANSWER_TIMEOUT`, until the brokers have stored the group's start offsets in the subscribed
+    /// topics. If a broker has not answered by then, a new group reads that broker's queues from the beginning.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -160,7 +161,8 @@ impl Inbox {
         let mut previous = std::mem::take(&mut state.sources);
         for topic in topics {
             let is_new = state.topics.insert(topic.name().to_owned());
-            // Retries must all be consumed, even if the group starts at the end of its topics.
+            // The configured start applies only to a topic's initial sources. Later sources, and the retry topic, are
+            // read from the beginning, so that no message is missed.
             let from = if is_new && !topic.name().starts_with(name::RETRY_PREFIX) {
                 settings.from
             } else {
@@ -195,7 +197,7 @@ impl Inbox {
                 });
                 // Test a new or failing source with a request for no messages, which also fixes a new group's start
                 // offsets.
-                if !entry.source.indicator.is_healthy() {
+                if !entry.source.health.is_healthy() {
                     self.fetch_if_idle(&mut entry, FetchKind::BeginOnly);
                 }
                 state.sources.insert(name, entry);
@@ -218,7 +220,7 @@ impl Inbox {
         let deadline = started + wait.min(FOREVER);
         self.give_head_start(max).await;
         loop {
-            let changed = self.changed.notified();
+            let changed = self.state_changed.notified();
             if stopping.is_cancelled() {
                 return Err(Error::Closed);
             }
@@ -264,8 +266,8 @@ impl Inbox {
     }
 
     fn take_buffered(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
-        // Skip messages whose invisible time has expired. The application may have blocked the thread that should have
-        // given them back.
+        // Skip messages whose invisible time has expired. They are normally given back long before that, but the
+        // application may have blocked the thread of the task that does so.
         let is_stale = |buffered: &BufferedMessage| {
             !self.receiving.auto_renew
                 && now > buffered.arrived_at + self.receiving.invisible_time.max(MAX_BUFFER_TIME)
@@ -292,7 +294,7 @@ impl Inbox {
     /// If nothing is buffered, polls the next source whose messages were given back, and waits up to `HEAD_START` for
     /// an answer.
     async fn give_head_start(self: &Arc<Self>, max: usize) {
-        let changed = self.changed.notified();
+        let changed = self.state_changed.notified();
         {
             let state = &mut *self.state.lock();
             if !state.messages.is_empty() {
@@ -367,8 +369,8 @@ impl Inbox {
 
     async fn back_off(&self, source: &Arc<MessageSource>, error: Error) {
         let Membership { core, stopping, .. } = self.membership();
-        let topic = &source.name.topic;
-        source.indicator.report_failure(&error);
+        let topic = &source.key.topic;
+        source.health.report_failure(&error);
         // Errors of the retry topic do not fail the call: it holds only retries left from pull mode, and replayed dead
         // letters.
         let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
@@ -390,12 +392,12 @@ impl Inbox {
             .state
             .lock()
             .sources
-            .get_mut(&source.name)
+            .get_mut(&source.key)
             .filter(|entry| Arc::ptr_eq(&entry.source, source))
         {
             update(entry);
         }
-        self.changed.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
     /// Gives back the messages that had arrived by this time, unless a call takes them soon.
@@ -424,7 +426,7 @@ impl Inbox {
                 unclaimed.push(message);
             }
         }
-        warn_unless_returned(
+        warn_if_return_failed(
             join_all(
                 unclaimed
                     .iter()
@@ -447,7 +449,8 @@ impl Inbox {
             .received_queues(group)
             .await
             .ok()?;
-        // With these two problems the broker still answers. Any other may mean that its share is missing.
+        // A problem may mean that a broker is missing from the sum. These two kinds do not, because the broker still
+        // answers.
         let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();

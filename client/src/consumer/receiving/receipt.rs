@@ -33,13 +33,15 @@ pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
     /// When the broker handed out the message, in ms.
     pub(super) pop_time: i64,
-    /// Echoed to the broker in `revive_qid`, the field that RocketMQ uses for the id of its revive queue.
+    /// A check value that the broker sent with the delivery, and that must be echoed. It travels in RocketMQ's protocol
+    /// field `revive_qid`.
     pub(super) checksum: i32,
     pub(super) offset: i64,
 }
 
 impl Receipt {
-    /// A `BatchAck` covers messages of one queue and one answer, whose offsets lie within `BatchAck::SPAN`.
+    /// Whether one `BatchAck` can cover both receipts. They must come from the same queue and the same POP answer, and
+    /// their offsets must lie in the same aligned block of `BatchAck::SPAN`.
     fn fits_same_batch_ack(&self, other: &Self) -> bool {
         self.queue == other.queue
             && self.pop_time == other.pop_time
@@ -54,6 +56,7 @@ pub(super) enum VisibilityChange {
     /// Redeliver after the delay of the group's retry policy.
     Retry,
     RetryAfter(Duration),
+    /// Make the message a dead letter.
     Reject,
     /// The application has not seen the message, so the delivery does not count as an attempt.
     GiveBack,
@@ -62,7 +65,7 @@ pub(super) enum VisibilityChange {
 /// Settles the messages of one consumer, and tracks those that are outstanding.
 pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
-    /// How many received messages exist in this process.
+    /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
     /// The messages that are neither acknowledged nor rejected, tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
@@ -114,8 +117,8 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
-        // Return the first error. `SideEffects` keeps it from claiming "never sent" if another broker's request was
-        // sent.
+        // Return the first error. If the request to any other broker was sent, `effects` makes sure that the error does
+        // not report `Error::never_sent`.
         let mut effects = SideEffects::of(&results);
         results
             .into_iter()

@@ -1,5 +1,6 @@
-//! `MessageSource`: one topic at one broker, for a consumer in receive mode. It sends `POP_MESSAGE` requests and
-//! decodes the answers. The broker hides each returned message until it is acknowledged or its invisible time expires.
+//! `MessageSource`: one topic at one broker, for a consumer in receive mode (RocketMQ's POP). It sends `POP_MESSAGE`
+//! requests and decodes the answers. The broker hides each returned message until it is acknowledged or its invisible
+//! time expires. A `Receipt` identifies one such delivery, and `Taken` is a message with its receipt.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,8 +40,8 @@ pub(super) struct SourceKey {
 
 #[derive(Clone, Copy)]
 pub(super) enum FetchKind {
-    /// Requests no messages: only tests the source and fixes a new group's start offsets. A broker without this
-    /// extension returns one message.
+    /// Requests no messages. Only checks that the source works, and makes the broker record a new group's start
+    /// offsets. A broker without this mini-MQ extension returns one message.
     BeginOnly,
     Messages {
         max: usize,
@@ -49,13 +50,13 @@ pub(super) enum FetchKind {
 }
 
 pub(super) struct MessageSource {
-    pub(super) name: SourceKey,
-    pub(super) indicator: HealthIndicator,
+    pub(super) key: SourceKey,
+    pub(super) health: HealthIndicator,
     /// Acknowledges, retries and gives back messages. Also holds the consumer's shared state.
     settler: Arc<Settler>,
     receiving: ReceiveSettings,
-    /// Whether a new group starts at the queues' ends. True only until the first request: a later end would skip
-    /// messages sent since the consumer's start.
+    /// Whether a new group starts at the queues' ends. True only until the first request: ends that were looked up
+    /// later would lie past messages sent since the consumer started.
     begins_at_end: AtomicBool,
     /// The attempt id of a request that got no answer. The next request reuses the id, and so gets the messages of the
     /// lost answer.
@@ -83,13 +84,13 @@ impl MessageSource {
     pub(super) fn new(
         settler: Arc<Settler>,
         receiving: ReceiveSettings,
-        name: SourceKey,
+        key: SourceKey,
         from: StartFrom,
     ) -> Arc<Self> {
-        let SourceKey { topic, broker_name } = name.clone();
+        let SourceKey { topic, broker_name } = key.clone();
         Arc::new(Self {
-            name,
-            indicator: settler
+            key,
+            health: settler
                 .membership
                 .health
                 .indicator(ConsumerPart::Broker { topic, broker_name }),
@@ -100,8 +101,9 @@ impl MessageSource {
         })
     }
 
-    /// Makes a new group read from the beginning. Called when the consumer's start has timed out waiting for its
-    /// sources, since the application may then already be sending.
+    /// Makes a new group read from the beginning. Called when the consumer's startup returns before this source has
+    /// looked up the queues' ends. The application may then begin to send, and a later lookup would skip those
+    /// messages.
     pub(super) fn cancel_start_at_end(&self) {
         self.begins_at_end.store(false, Ordering::Relaxed);
     }
@@ -110,7 +112,7 @@ impl MessageSource {
     /// read from the beginning.
     async fn ends_at_start(&self) -> Result<Option<String>> {
         let core = &self.settler.membership.core;
-        let SourceKey { topic, broker_name } = &self.name;
+        let SourceKey { topic, broker_name } = &self.key;
         if !self.begins_at_end.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -134,12 +136,12 @@ impl MessageSource {
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
     }
 
-    /// Sends one request. Stopping the consumer does not cancel it, which could leave messages hidden; the broker ends
-    /// it when this member leaves the group.
+    /// Sends one request. Stopping the consumer does not cancel the request, because the messages of a discarded answer
+    /// would stay hidden. Instead, the broker ends it when this member leaves the group.
     pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
         let membership = &*self.settler.membership;
         let Membership { core, stopping, .. } = membership;
-        let SourceKey { topic, broker_name } = &self.name;
+        let SourceKey { topic, broker_name } = &self.key;
         let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
         // Send nothing if the topic was unsubscribed, or the consumer began to stop, during the lookups.
@@ -154,7 +156,7 @@ impl MessageSource {
             FetchKind::BeginOnly => (1, started),
             FetchKind::Messages { max, until } => (max, until),
         };
-        let hold = until.saturating_duration_since(started);
+        let poll_time = until.saturating_duration_since(started);
         let attempt_id = self
             .unanswered_attempt_id
             .lock()
@@ -167,7 +169,7 @@ impl MessageSource {
             queue_id: -1,
             max_msg_nums: max.clamp(1, MOST_RECEIVED as usize) as i32,
             invisible_time: self.receiving.invisible_time.as_millis() as i64,
-            poll_time: hold.as_micros().div_ceil(1000) as i64,
+            poll_time: poll_time.as_micros().div_ceil(1000) as i64,
             born_time: now_ms(),
             // Where a new group starts: 1 at the end, 0 at the beginning.
             init_mode: ends.is_some().into(),
@@ -188,8 +190,8 @@ impl MessageSource {
         let poll = LongPoll {
             addr: &addr,
             topic,
-            hold,
-            indicator: &self.indicator,
+            hold: poll_time,
+            indicator: &self.health,
         };
         // If the broker hangs, abandon the poll once the consumer stops or there is a new master. `call` then returns
         // `None`.
@@ -215,7 +217,7 @@ impl MessageSource {
             _ => return Err(Error::refused(&addr, &answer)),
         };
         *self.unanswered_attempt_id.lock() = None;
-        self.indicator.report_healthy();
+        self.health.report_healthy();
         if !unpacked.messages.is_empty() {
             membership
                 .stats
@@ -247,8 +249,8 @@ impl MessageSource {
             queue.take_if(|queue| queue.queue_id != record.queue_id());
             let queue = queue.get_or_insert_with(|| {
                 Arc::new(MessageQueue::new(
-                    &self.name.topic,
-                    &self.name.broker_name,
+                    &self.key.topic,
+                    &self.key.broker_name,
                     record.queue_id(),
                 ))
             });
@@ -258,8 +260,8 @@ impl MessageSource {
                 checksum: header.revive_qid,
                 offset: record.queue_offset(),
             };
-            // Only later compressed bodies are checked against the budget: uncompressed ones share the answer's buffer,
-            // and the first message was requested while there was room.
+            // Only decompression takes additional memory, since uncompressed bodies share the answer's buffer. The
+            // first message is always accepted, because the budget had room when it was requested.
             let needs_room = sys_flag::message::is_compressed(record.sys_flag())
                 && !unpacked.messages.is_empty();
             if !subscription.matches_tag(record.tags()) {
@@ -267,6 +269,7 @@ impl MessageSource {
             } else if needs_room && budget.available() == 0 {
                 unpacked.skipped.push(SkippedMessage::OverBudget(receipt));
             } else {
+                // The zeros are the queue's minimum and maximum offsets, which a POP answer does not have.
                 match Delivery::new(&core.settings, record, Some(queue), 0, 0) {
                     Ok(delivery) => unpacked.messages.push(Taken::new(
                         self.settler.clone(),
@@ -304,11 +307,11 @@ impl MessageSource {
                 }
             }
         });
-        warn_unless_returned(join_all(requests).await);
+        warn_if_return_failed(join_all(requests).await);
     }
 }
 
-pub(super) fn warn_unless_returned(results: Vec<Result<()>>) {
+pub(super) fn warn_if_return_failed(results: Vec<Result<()>>) {
     if let Some(error) = results.into_iter().find_map(Result::err) {
         tracing::warn!(%error, "messages that the application has not seen could not be returned to their broker");
     }

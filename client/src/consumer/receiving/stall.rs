@@ -1,6 +1,6 @@
-//! Reports stalled queues of a consumer in receive mode (RocketMQ's POP). A queue is stalled if the application leaves
-//! a message unacknowledged for too long, or if a message keeps failing while ordered delivery makes later messages
-//! wait.
+//! Reports stalled queues in the health status of a consumer in receive mode (RocketMQ's POP), where the application
+//! acknowledges each message separately. A queue is stalled if the application leaves a message unacknowledged for too
+//! long, or if a message keeps failing while ordered delivery makes later messages wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,8 @@ struct GroupAtBroker {
 /// Checks for stalls periodically, and never returns. Brokers are queried only while a message is overdue or keeps
 /// failing.
 pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
-    let (membership, unsettled) = (inbox.membership(), &inbox.settler.unsettled);
+    // `membership` is the consumer's shared state: its group, settings and health.
+    let (membership, unacknowledged) = (inbox.membership(), &inbox.settler.unsettled);
     let asks_for_order = membership
         .settings
         .receiving
@@ -41,7 +42,7 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
     let mut indicators = BTreeMap::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let suspects = unsettled.lock().possibly_stalled_queues();
+        let suspects = unacknowledged.lock().possibly_stalled_queues();
         let brokers = BTreeSet::from_iter(suspects.iter().map(|queue| queue.broker_name.clone()));
         let answers = brokers.into_iter().map(|broker| async move {
             // Ignore errors: the fetch requests already report an unreachable broker.
@@ -50,21 +51,21 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
                 .unwrap_or_default();
             (broker, group)
         });
-        let groups = BTreeMap::from_iter(join_all(answers).await);
-        // A stall is reported for as long as its indicator lives. Those left in `previous` are dropped, which resolves
-        // them.
+        let group_by_broker = BTreeMap::from_iter(join_all(answers).await);
+        // A health indicator is a guard: its stall is reported until it is dropped. Queues that are still stalled take
+        // theirs over from `previous`; the rest are dropped at the end of this iteration.
         let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
-            let group = &groups[&queue.broker_name];
-            let received = group
+            let group = &group_by_broker[&queue.broker_name];
+            let queue_state = group
                 .queues
                 .iter()
-                .find(|received| received.queue == *queue);
+                .find(|queue_state| queue_state.queue == *queue);
             let progress = QueueProgress {
-                oldest_offset: received.map(|received| received.oldest_offset),
+                oldest_offset: queue_state.map(|queue_state| queue_state.oldest_offset),
                 is_ordered: asks_for_order || group.is_ordered,
             };
-            let Some(error) = unsettled.lock().find_stall(&queue, &progress) else {
+            let Some(error) = unacknowledged.lock().find_stall(&queue, &progress) else {
                 continue;
             };
             let part = ConsumerPart::Queue((*queue).clone());

@@ -18,6 +18,7 @@ use crate::error::Result;
 /// fails with [`Error::StaleReceipt`](crate::Error::StaleReceipt) if the message has been redelivered meanwhile.
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Taken {
+    /// Sends the consumer's acknowledgements and retries to the brokers, and tracks its outstanding messages.
     settler: Arc<Settler>,
     delivery: Delivery,
     receipt: Receipt,
@@ -67,7 +68,8 @@ impl Taken {
         self.change(VisibilityChange::Reject).await
     }
 
-    /// Makes the invisible time end `time` from now: 12 hours at most. The broker stops renewing it automatically.
+    /// Keeps the message invisible for `time` from now: 12 hours at most. If the broker was extending the invisible
+    /// time automatically, it stops doing so.
     pub async fn extend(&self, time: Duration) -> Result<()> {
         self.change(VisibilityChange::Extend(time)).await
     }

@@ -27,7 +27,7 @@ struct Entry {
 enum DeliveryState {
     /// The application holds the message. `pop_time` distinguishes this delivery from others of the same message.
     Held { pop_time: i64 },
-    /// The application has dropped the message, which the broker still hides.
+    /// The application has dropped the message without acknowledging or returning it, so the broker still hides it.
     Dropped,
     /// The message was returned to the broker, which will redeliver it to any member.
     Returned,
@@ -56,9 +56,11 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // The message blocks if it is the oldest unacknowledged one, and is done if the group is past it.
+            // The group has acknowledged everything before this message. If it is the oldest unacknowledged one, it
+            // blocks the queue; if the group is past it, it is done.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
-            // The broker's report does not decide it, so track the message for a limited time.
+            // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
+            // a limited time.
             _ => self.received_at.elapsed() < STALLED_AFTER,
         }
     }
