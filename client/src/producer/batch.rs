@@ -1,4 +1,5 @@
-//! Validates and encodes several messages as one batch request, and splits lists of messages that exceed a size limit.
+//! Validates several messages and encodes them as one batch send (an `Outgoing` request), and splits lists of messages
+//! that exceed a size limit.
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
@@ -62,7 +63,7 @@ impl Outgoing {
         }
         let now = now_ms();
         let mut body = BytesMut::with_capacity(messages.iter().map(estimated_size).sum());
-        let mut keys = String::with_capacity(messages.len() * (MAX_ID_LEN + 1));
+        let mut unique_keys = String::with_capacity(messages.len() * (MAX_ID_LEN + 1));
         for mut message in messages {
             producer.add_producer_properties(&mut message);
             if message.topic != first_topic || message.waits_for_store() != waits_for_store {
@@ -88,25 +89,25 @@ impl Outgoing {
             record
                 .encode(&mut body)
                 .map_err(|error| refuse(error.to_string()))?;
-            if !keys.is_empty() {
-                keys.push(',');
+            if !unique_keys.is_empty() {
+                unique_keys.push(',');
             }
-            keys.push_str(&key);
+            unique_keys.push_str(&key);
         }
-        let most = producer.settings.max_message_size;
-        if body.len() > most {
+        let max_bytes = producer.settings.max_message_size;
+        if body.len() > max_bytes {
             return Err(refuse(format!(
-                "the batch has {} bytes, at most {most} are allowed",
+                "the batch has {} bytes, at most {max_bytes} are allowed",
                 body.len()
             )));
         }
         Ok(Self {
             dedup_id,
-            ..Self::from_records(topic, waits_for_store, body.freeze(), keys)
+            ..Self::from_records(topic, waits_for_store, body.freeze(), unique_keys)
         })
     }
 
-    /// A batch whose records are already encoded, and whose unique keys are joined by `,`.
+    /// Builds the request from records that are already encoded. `unique_keys` are the messages' ids, joined by `,`.
     pub(super) fn from_records(
         topic: String,
         waits_for_store: bool,

@@ -2,6 +2,10 @@
 //! and its sender waits for the result of the whole batch. A batch is sent when it reaches its size, count or linger
 //! limit. Messages that wait for flush and replication (`waits_for_store`) are batched separately from those that do
 //! not.
+//!
+//! A `FullBatch` is any batch that has been closed for sending, whichever limit it has reached. Two semaphores provide
+//! backpressure: `capacity` has a permit for each buffered message, and the producer's `in_flight` has one for each
+//! request.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -76,8 +80,8 @@ pub(super) struct BatchedSend<'p> {
 enum State<'p> {
     New(Message),
     Waiting(BatchSlot),
-    /// The message is sent without a batch, or waits for room in one.
-    Slow(BoxFuture<'p, Result<SendReceipt>>),
+    /// A boxed future that either sends the message on its own, or first waits for buffer capacity.
+    Boxed(BoxFuture<'p, Result<SendReceipt>>),
     Done,
 }
 
@@ -89,8 +93,8 @@ impl<'p> BatchedSend<'p> {
         }
     }
 
-    /// Adds the message to a batch, waiting for capacity if needed. Sends it alone if batching is off, its kind cannot
-    /// be batched, or its deduplication id may dictate its broker.
+    /// Adds the message to a batch, waiting for capacity if needed. Sends it alone if batching is off, if its kind
+    /// cannot be batched, or if deduplication may require it to go to a particular broker.
     fn begin(&self, mut message: Message) -> Result<State<'p>> {
         let shared = self.shared;
         shared.add_producer_properties(&mut message);
@@ -100,16 +104,16 @@ impl<'p> BatchedSend<'p> {
             {
                 batcher
             }
-            _ => return Ok(State::Slow(Box::pin(FastSend::new(shared, message)))),
+            _ => return Ok(State::Boxed(Box::pin(FastSend::new(shared, message)))),
         };
         match batcher.capacity.try_acquire() {
             Ok(permit) => {
-                // `send_full` gives the permits of a whole batch back.
+                // `send_full` releases the permits of all messages of a batch together.
                 permit.forget();
                 Ok(State::Waiting(batcher.put(shared, message)?))
             }
             Err(TryAcquireError::Closed) => Err(Error::Closed),
-            Err(TryAcquireError::NoPermits) => Ok(State::Slow(Box::pin(async move {
+            Err(TryAcquireError::NoPermits) => Ok(State::Boxed(Box::pin(async move {
                 batcher.wait_for_room(shared).await?;
                 let slot = batcher.put(shared, message)?;
                 poll_fn(|cx| slot.poll(cx)).await
@@ -126,7 +130,7 @@ impl Future for BatchedSend<'_> {
             match &mut self.state {
                 State::New(_) => {}
                 State::Waiting(slot) => return slot.poll(cx),
-                State::Slow(sending) => {
+                State::Boxed(sending) => {
                     let result = ready!(sending.as_mut().poll(cx));
                     self.state = State::Done;
                     return Poll::Ready(result);
@@ -166,11 +170,16 @@ impl Batcher {
     }
 
     async fn wait_for_room(&self, shared: &Arc<ProducerState>) -> Result<()> {
-        // Because there is no room, no message can join the open batches. So send them now.
+        // The buffer is full, so the open batches cannot grow. Send them now instead of letting them linger.
         let full = self.open.lock().take(|_| true);
         full.into_iter().for_each(|full| dispatch(shared, full));
-        let what = || "no batch was sent to make room for another message".to_owned();
-        let permit = acquire_within(self.capacity.acquire(), shared.settings.timeout, what).await?;
+        let timeout_text = || "no batch was sent to make room for another message".to_owned();
+        let permit = acquire_within(
+            self.capacity.acquire(),
+            shared.settings.timeout,
+            timeout_text,
+        )
+        .await?;
         permit.forget();
         Ok(())
     }
@@ -178,12 +187,16 @@ impl Batcher {
     /// Adds a message to its batch, and sends the batches that are complete. The caller must have taken a `capacity`
     /// permit, which is returned on failure.
     fn put(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
-        let slot = self.encode(shared, message);
+        let slot = self.validate_and_append(shared, message);
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
     /// Validates and appends a message, and sends any completed batches after the lock is released.
-    fn encode(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
+    fn validate_and_append(
+        &self,
+        shared: &Arc<ProducerState>,
+        message: Message,
+    ) -> Result<BatchSlot> {
         // Validate here, so that an invalid message does not fail its whole batch.
         message.check_content(shared.settings.max_message_size)?;
         let key = UniqueKey::new(&shared.core, now_ms());
@@ -311,8 +324,7 @@ impl TopicBatches {
 }
 
 impl Batch {
-    /// `expected` is the likely number of messages.
-    fn new(linger: Duration, records: BytesMut, expected: usize) -> Self {
+    fn new(linger: Duration, records: BytesMut, expected_count: usize) -> Self {
         let now = Instant::now();
         Self {
             // On overflow, use a deadline that is effectively never reached.
@@ -321,12 +333,12 @@ impl Batch {
                 .unwrap_or(now + Duration::from_secs(1 << 30)),
             only_message: None,
             records,
-            keys: String::with_capacity(expected * (MAX_ID_LEN + 1)),
+            keys: String::with_capacity(expected_count * (MAX_ID_LEN + 1)),
             count: 0,
             bytes: 0,
             outcome: Arc::new(BatchOutcome {
                 result: OnceLock::new(),
-                wakers: Mutex::new(Vec::with_capacity(expected)),
+                wakers: Mutex::new(Vec::with_capacity(expected_count)),
             }),
         }
     }
@@ -340,7 +352,8 @@ impl Batch {
         len: usize,
         max_bytes: usize,
     ) -> Result<BatchSlot> {
-        // A message that fills the batch is sent alone, and then needs no record.
+        // Encode the batch record, unless the message alone fills the batch. It is then sent as an ordinary request,
+        // from `only_message`.
         if len < max_bytes {
             let record = BatchRecord {
                 flag: message.flag,
@@ -396,9 +409,9 @@ async fn send_due_batches(shared: Arc<ProducerState>) {
 
 /// Sends a batch in the background, so that its messages are sent even if nobody waits for their receipts any more.
 fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
-    // Poll for the in-flight permit once here, to take a position in the semaphore's queue. Tasks start in any order,
-    // but batches must leave in the order in which they were completed. `unconstrained` keeps tokio's cooperative
-    // scheduling from skipping that poll.
+    // Batches must leave in the order in which they were completed, but spawned tasks start in any order. So poll for
+    // the in-flight permit once here, which takes a place in the semaphore's FIFO queue. `unconstrained` keeps tokio's
+    // cooperative scheduling from skipping that poll.
     let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
     let immediate = permit.as_mut().now_or_never();
     let permit = async move {
@@ -423,7 +436,7 @@ async fn send_full(
         waits_for_store,
         batch,
     } = full;
-    // If the runtime ends, this is dropped and reports an error.
+    // If this task is dropped, as when the runtime ends, the reporter fails the waiting senders.
     let reporter = ResultReporter(batch.outcome);
     let (started, timeout) = (Instant::now(), shared.settings.timeout);
     let permit = acquire_within(permit, timeout, || shared.permit_timeout_text()).await;

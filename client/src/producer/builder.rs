@@ -33,8 +33,9 @@ use crate::trace::{TraceKind, Tracer};
 const MAX_TRANSACTION_CHECKS: usize = 2000;
 
 impl Settings {
-    /// Refuses values that cannot work, and replaces those that mean "no limit" by ones that cannot overflow.
-    fn check(&mut self) -> Result<()> {
+    /// Rejects invalid values, and clamps "unlimited" values such as `Duration::MAX` so that arithmetic on them cannot
+    /// overflow.
+    fn validate_and_clamp(&mut self) -> Result<()> {
         self.timeout = time_limits::checked("timeout", self.timeout)?;
         if let Some(timeout) = &mut self.attempt_timeout {
             *timeout = time_limits::checked("attempt_timeout", *timeout)?;
@@ -76,7 +77,8 @@ pub struct ProducerBuilder {
     avoid_slow_brokers: bool,
     checker: Option<TransactionChecker>,
     hooks: Vec<Arc<dyn SendHook>>,
-    trace: Option<String>,
+    /// `None` if tracing is off. An empty name selects the default trace topic.
+    trace_topic: Option<String>,
 }
 
 impl ProducerBuilder {
@@ -113,7 +115,7 @@ impl ProducerBuilder {
             avoid_slow_brokers: false,
             checker: None,
             hooks: Vec::new(),
-            trace: None,
+            trace_topic: None,
         }
     }
 
@@ -123,11 +125,14 @@ impl ProducerBuilder {
         self
     }
 
-    /// Timeout of one attempt. By default an attempt may take all the remaining time, unless the send can go to another
-    /// broker: then it fails over, once, after a third of [`timeout`](Self::timeout) or 30 s, whichever is less. The
-    /// first broker may still store its copy. `Duration::MAX` turns this off.
+    /// Timeout of one attempt.
     ///
-    /// After a timeout, sends that may choose their broker avoid that one until it answers again.
+    /// By default, a send that could go to another broker gives up one attempt early, after a third of
+    /// [`timeout`](Self::timeout) or 30 s, whichever is less, and tries the other broker. The first broker may still
+    /// store the message. Any other attempt may take all the remaining time. Pass `Duration::MAX` to never give up
+    /// early.
+    ///
+    /// After a broker has timed out, sends that are free to choose avoid it until it answers again.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.settings.attempt_timeout = Some(timeout);
         self
@@ -141,7 +146,9 @@ impl ProducerBuilder {
         self
     }
 
-    /// The result codes after which another attempt is made. Default: 1, 2, 14, 16, 17, 204, 205, 215.
+    /// The broker response codes after which another attempt is made. Default: `SYSTEM_ERROR` (1), `SYSTEM_BUSY` (2),
+    /// `SERVICE_NOT_AVAILABLE` (14), `NO_PERMISSION` (16), `TOPIC_NOT_EXIST` (17), `NO_BUYER_ID` (204),
+    /// `NOT_IN_CURRENT_UNIT` (205) and `FLOW_CONTROL` (215).
     pub fn retry_codes(mut self, codes: impl IntoIterator<Item = i32>) -> Self {
         self.settings.retry_codes = codes.into_iter().collect();
         self
@@ -167,8 +174,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// How bodies are compressed. Default: zlib, level 5. Consumers before 4.9.4 can read only zlib. Each kind needs
-    /// the feature of its name; without `zlib`, the default is not to compress.
+    /// How bodies are compressed. Default: zlib, level 5. RocketMQ consumers before 4.9.4 can read only zlib. Each
+    /// codec needs the Cargo feature of the same name; without the feature `zlib`, the default is not to compress.
     pub fn compression(mut self, kind: CompressionType, level: i32) -> Self {
         self.wants_compression = true;
         self.settings.compression = kind;
@@ -182,8 +189,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// Maximum number of sends awaiting an answer: 4096 by default. Further sends wait. A batch counts as one send. The
-    /// same number limits the messages buffered for batching, but two full batches always fit.
+    /// Maximum number of sends awaiting an answer: 4096 by default. Further sends wait. A batch counts as one send.
+    ///
+    /// This number also limits the messages buffered for batching, though that buffer always has room for two full
+    /// batches.
     pub fn max_in_flight(mut self, sends: u32) -> Self {
         self.settings.max_in_flight = sends;
         self
@@ -195,11 +204,12 @@ impl ProducerBuilder {
         self
     }
 
-    /// Keeps each key of [`Producer::send_keyed`] in its queue while that queue's broker is away: the send waits for the
-    /// broker until its [`timeout`](Self::timeout), and then fails. Off by default.
+    /// Keeps each key of [`Producer::send_keyed`] in its queue even while that queue's broker is down: the send waits
+    /// for the broker until its [`timeout`](Self::timeout), and then fails. Off by default.
     ///
-    /// A producer that starts while a broker is away cannot know of that broker, unless the topic has an order configuration
-    /// (`mqadmin updateTopic -o true`). Keys also move if you change the number of queues.
+    /// A producer that starts while a broker is down does not see that broker's queues, and so maps keys differently.
+    /// To prevent this, give the topic a fixed queue list (`mqadmin updateTopic -o true`). Keys also move if you change
+    /// the number of queues.
     pub fn strict_order(mut self, on: bool) -> Self {
         self.settings.strict_order = on;
         self
@@ -211,8 +221,9 @@ impl ProducerBuilder {
         self
     }
 
-    /// Decides about transactions whose end the broker does not know. The broker may ask about transactions of any
-    /// member of the group, so the answer must come from shared state.
+    /// Sets the callback that tells the broker whether to commit or roll back a transaction whose outcome it has not
+    /// received. The broker may ask about a transaction of any producer in the group, so the answer must come from
+    /// shared state, such as a database.
     pub fn transaction_checker<F, Fut>(mut self, checker: F) -> Self
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -231,20 +242,20 @@ impl ProducerBuilder {
 
     /// Records sent messages, and where they were stored, in the topic `RMQ_SYS_TRACE_TOPIC`. Off by default.
     pub fn trace(mut self, on: bool) -> Self {
-        self.trace = on.then(String::new);
+        self.trace_topic = on.then(String::new);
         self
     }
 
     /// As [`trace`](Self::trace), but records in this topic.
     pub fn trace_to(mut self, topic: impl Into<String>) -> Self {
-        self.trace = Some(topic.into());
+        self.trace_topic = Some(topic.into());
         self
     }
 
     /// Creates the producer. It connects to brokers at the first send, or with [`Producer::warm_up`].
     pub async fn build(mut self) -> Result<Producer> {
         let group = self.core.add_namespace(&self.group);
-        let tracer = match self.trace.take() {
+        let tracer = match self.trace_topic.take() {
             Some(topic) => Some(Tracer::start(
                 &self.core,
                 &group,
@@ -265,13 +276,13 @@ impl ProducerBuilder {
                 format!("{group} is reserved"),
             ));
         }
-        self.settings.check()?;
+        self.settings.validate_and_clamp()?;
         // `send_keyed_batched` always batches, with the default limits if none were set.
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
-        // If the build lacks the codec, default compression is turned off (`usize::MAX`), and requested compression is
-        // an error.
+        // If this build lacks the codec: turn compression off if it was only the default, and fail if the application
+        // asked for it. A `compress_from` of `usize::MAX` means off.
         match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
             Err(missing) if self.settings.compress_from != usize::MAX => return Err(missing),

@@ -30,10 +30,10 @@ const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 /// Whether the broker may have the message after an attempt with this error.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
-        // Of the refusals that name a broker state, only a store failure may come after the write.
+        // The broker has named the kind of its refusal. Only a store failure can happen after the message was written.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
-        // `SYSTEM_ERROR` may come from a broker that has forwarded the send. `SYSTEM_BUSY` also stands for a message
-        // that was stored without confirmed flush or replication.
+        // There is only a response code. `SYSTEM_ERROR` may come from a broker that forwarded the send to its master.
+        // `SYSTEM_BUSY` is also used for a message that was stored without confirmed flush or replication.
         (None, Some(code)) => [response::SYSTEM_ERROR, response::SYSTEM_BUSY].contains(&code),
         (None, None) => !error.never_sent(),
     }
@@ -57,8 +57,8 @@ impl ProducerState {
                 cached.has_window = Some(has_window);
                 cached.valid_until = Some(Instant::now() + CACHE_TTL);
             } else {
-                // Mark the cache as valid until now, so that the sends that queued behind this failed lookup skip their
-                // own.
+                // The lookup has failed. Sends that are waiting for this lock started before now, so they will find the
+                // entry valid and not repeat the lookup. Later sends try again.
                 cached.valid_until = Some(Instant::now());
             }
         }
@@ -90,8 +90,8 @@ impl ProducerState {
         None
     }
 
-    /// False if the topic is known to be on one broker set only. Sets whose masters have recently left the route count
-    /// too.
+    /// Whether sends to this topic may go to more than one broker set. True also if the route is unknown, or if a set's
+    /// master has recently left it.
     pub(super) fn may_reach_several_sets(&self, topic: &str) -> bool {
         let routes = &self.core.routes;
         routes

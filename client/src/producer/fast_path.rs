@@ -1,6 +1,9 @@
 //! The fast path of a send: one message in one attempt, encoded directly into the connection's buffer almost without
 //! allocations. All other cases take the slow path in `send`: hooks, compression, a missing route or connection, and
 //! a failed attempt.
+//!
+//! The fast path relies on `Destinations`, a per-topic cache that holds a connection and a pre-encoded header for each
+//! queue.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -94,8 +97,8 @@ impl ProducerState {
         {
             return Some(cached.clone());
         }
-        // Cache only topics whose routes are refreshed regularly. The slow path registers a topic for that at its first
-        // send.
+        // The topic's route is not refreshed periodically yet, so a cache of it would go stale. The slow path registers
+        // the topic for refreshes at its first send.
         if !self.topics.contains_key(topic) {
             return None;
         }
@@ -119,8 +122,8 @@ impl ProducerState {
     }
 }
 
-/// A send. Does nothing until it is polled. Not an `async fn`, because callers may poll it by reference, for example
-/// in `tokio::select!`, and that should not need an allocation.
+/// The future of one send. Does nothing until it is polled. It is written by hand so that it is `Unpin`: callers can
+/// poll it by reference, for example in `tokio::select!`, without boxing it.
 pub(super) struct FastSend<'p> {
     shared: &'p ProducerState,
     state: State<'p>,
@@ -175,7 +178,7 @@ impl<'p> FastSend<'p> {
                 Err(TryAcquireError::Closed) => return Err(Error::Closed),
                 Err(TryAcquireError::NoPermits) => {
                     return Ok(State::Slow(Box::pin(async move {
-                        let permit = shared.permit(shared.settings.timeout).await?;
+                        let permit = shared.acquire_permit(shared.settings.timeout).await?;
                         let state = State::New(message, Some((now, permit)));
                         FastSend { shared, state }.await
                     })));
@@ -260,8 +263,9 @@ fn retry_on_slow_path<'p>(
     let key = key.as_str().to_owned();
     State::Slow(Box::pin(async move {
         let _permit = permit;
-        // Count the first attempt towards the retry limit. `addr` serves only for an error text, and `true` allows
-        // resending an unconfirmed message.
+        // Record the first attempt, so that it counts towards the retry limit. `addr` is used only in an error text.
+        // The argument `true` allows a retry if the broker stored the message but did not confirm its flush or
+        // replication.
         let addr = match &result {
             Err(Error::Refused { addr, .. }) => addr.clone(),
             _ => String::new(),
@@ -359,7 +363,7 @@ impl Future for FastSend<'_> {
                 (State::New(message, waited), _) => {
                     self.state = self.begin(message, waited, cx)?;
                     if let State::Sent(_) = self.state {
-                        // The call wakes this task when it ends.
+                        // `begin` has registered this task's waker with the call, so there is no need to poll it now.
                         return Poll::Pending;
                     }
                 }

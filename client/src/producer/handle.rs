@@ -23,9 +23,9 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::stats::ProducerFigures;
 
-/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All methods take
-/// the message by value, wait while too many sends are in flight, and return an error after the time limit of the
-/// builder. Within that time they also wait for a broker's quota.
+/// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. All send methods take
+/// the message by value. They wait while too many sends are in flight or a broker's rate quota is exceeded, and fail
+/// after the timeout set in the builder.
 ///
 /// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the send is
 /// repeated, the message may be stored twice, with the same unique key. A topic with the attribute `dedup.window`
@@ -69,7 +69,7 @@ impl Producer {
         &self.handle.shared
     }
 
-    /// The group.
+    /// The name of the producer group.
     pub fn group(&self) -> &str {
         &self.shared().group
     }
@@ -92,6 +92,7 @@ impl Producer {
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
+        // The two `None`s give the message a new id and the current time.
         self.shared()
             .send_counters
             .track(1, self.send_copy(Some(queue), message, None, None))
@@ -151,19 +152,22 @@ impl Producer {
             .await
     }
 
-    /// Sends a message in a *message group*, such as one order, whose messages keep their order. Consumers that receive in order get one
-    /// message of a group at a time, and a failing one holds up only its own group. The queue is that of [`send_keyed`](Self::send_keyed).
+    /// Sends a message in a *message group*: a set of messages that keep their order, such as the events of one
+    /// purchase. It is unrelated to the producer group. Consumers that receive in order get one message of a group at a
+    /// time, and a failing message holds up only its own group. The queue is chosen as by
+    /// [`send_keyed`](Self::send_keyed), with `group` as the key.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
         let name = minimq_protocol::properties::name::SHARDING_KEY;
         self.send_keyed(group, message.property(name, group)).await
     }
 
     /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
-    /// While a broker is away, keys move to other queues and lose their order, unless the producer has
+    /// While a broker is down, keys move to other queues and lose their order, unless the producer has
     /// [`strict_order`](crate::ProducerBuilder::strict_order).
     ///
-    /// Prefer [`send_in_group`](Self::send_in_group). This method leaves the key out of the message, so a consumer in receive mode
-    /// keeps the order of the whole queue.
+    /// Prefer [`send_in_group`](Self::send_in_group). This method does not store the key in the message. An ordered
+    /// consumer in receive mode (POP) therefore cannot process different keys in parallel, and handles the whole queue
+    /// one message at a time.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -185,10 +189,10 @@ impl Producer {
         let sending = async {
             let outgoing = Outgoing::single(shared, message)?;
             let deadline = Instant::now() + shared.settings.timeout;
-            let queue = shared.queue_of_key(&outgoing.topic, key);
+            let lookup = shared.queue_of_key(&outgoing.topic, key);
             let queue = shared
                 .core
-                .with_lookup_deadline(&outgoing.topic, deadline, queue)
+                .with_lookup_deadline(&outgoing.topic, deadline, lookup)
                 .await?;
             let remaining = deadline.saturating_duration_since(Instant::now());
             shared
@@ -284,7 +288,8 @@ impl Producer {
     /// Sends a message that consumers see only after [`Transaction::commit`]. Prefer
     /// [`send_in_transaction`](Self::send_in_transaction), unless your work does not fit into a closure.
     ///
-    /// The producer needs a [`transaction_checker`](crate::ProducerBuilder::transaction_checker), which also decides if this is cancelled.
+    /// The producer needs a [`transaction_checker`](crate::ProducerBuilder::transaction_checker), which the broker asks
+    /// about undecided transactions. That includes a message that was stored although this future was dropped.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -418,14 +423,14 @@ impl Drop for Handle {
     fn drop(&mut self) {
         let shared = self.shared.clone();
         batcher::flush_and_close(&shared);
-        if shared.leave() {
+        if shared.release_group_name() {
             shared.core.clone().spawn_cleanup(async move {
                 shared.batch_tasks.close();
                 shared.batch_tasks.wait().await;
                 if let Some(tracer) = &shared.tracer {
                     tracer.flush().await;
                 }
-                // Another producer may have the group by now.
+                // Unregister at the brokers, unless a new producer of this client has taken the group name meanwhile.
                 if !shared.core.producers.contains_key(&shared.group) {
                     shared.core.unregister_producer(&shared.group).await;
                 }
@@ -441,8 +446,8 @@ impl ProducerState {
             batcher::flush_and_close(&self);
             self.batch_tasks.close();
             self.batch_tasks.wait().await;
-            let all = self.settings.max_in_flight;
-            self.in_flight.acquire_many(all).await
+            let all_permits = self.settings.max_in_flight;
+            self.in_flight.acquire_many(all_permits).await
         };
         // Holding all permits means that no send is in flight. Close the semaphore before releasing them, so that none
         // can start.
@@ -452,14 +457,14 @@ impl ProducerState {
         if let Some(tracer) = &self.tracer {
             tracer.flush().await;
         }
-        if self.leave() {
+        if self.release_group_name() {
             self.core.unregister_producer(&self.group).await;
         }
     }
 
     /// Removes the producer from this client, so that another one may use the group. Returns false if that was
     /// already done.
-    fn leave(&self) -> bool {
+    fn release_group_name(&self) -> bool {
         let first = !self.has_left_group.swap(true, Ordering::AcqRel);
         if first {
             self.core.producers.remove(&self.group);
@@ -482,11 +487,12 @@ impl ProducerMember for ProducerState {
 
     fn stop(self: Arc<Self>) -> BoxFuture<'static, ()> {
         async move {
-            if let Some(running) = self.shutdown.begin() {
+            // Only the first caller gets the guard. Dropping it wakes all callers.
+            if let Some(shutdown_guard) = self.shutdown.begin() {
                 let producer = self.clone();
                 self.core.spawn_cleanup(async move {
                     producer.drain_and_leave().await;
-                    drop(running);
+                    drop(shutdown_guard);
                 });
             }
             self.shutdown.wait_until_ended().await;

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 
 /// The longest wait for one broker if another is available, whatever the send's timeout.
 const MAX_FAILOVER_TIME: Duration = Duration::from_secs(30);
-/// The pause before each request that finds out whether a broker answers again.
+/// The pause between probes of a hung broker, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long a send with this time limit waits for a broker before it tries another.
@@ -61,7 +61,7 @@ impl ProducerState {
         if waited < self.hung_threshold() {
             return;
         }
-        // Refresh the route: sends pinned to this broker fail until it names a new master.
+        // Refresh the route: sends that must go to this broker keep failing until the route names a new master.
         let (core, topic) = (self.core.clone(), queue.topic.clone());
         self.core
             .runtime
@@ -116,7 +116,7 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
         // Broker id 0 is the master.
         let Some(master) = addrs.get(&0) else { break };
-        // A refusal is an answer too, so the broker need not know this request.
+        // Any answer shows that the broker is responsive, even a refusal because it does not support this request.
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);
         if core
             .remoting

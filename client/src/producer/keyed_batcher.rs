@@ -1,5 +1,6 @@
-//! Implements `Producer::send_keyed_batched`: batching that preserves the order of each key. Each destination queue has
-//! a pending queue of messages, and a task that keeps at most one batch in flight.
+//! Implements `Producer::send_keyed_batched`: batching that preserves the order of each key. A key maps to one of the
+//! topic's queues (`MessageQueue`). Each of those has a local buffer of unsent messages (`PendingQueue`), and a task
+//! that sends them with at most one batch in flight.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -76,7 +77,8 @@ pub(super) async fn send(
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
     message.check(shared.settings.max_message_size)?;
-    // Check the length of the properties, with a placeholder for the longest possible id.
+    // Encode the properties only to check their length. The message id is not assigned yet, so use the longest possible
+    // placeholder.
     message.properties(&"0".repeat(MAX_ID_LEN))?;
     name::check_topic(&topic)?;
     name::check_send_allowed(&topic)?;
@@ -100,9 +102,10 @@ pub(super) async fn send(
             return Err(Error::Closed);
         }
         let pending = by_queue.entry(queue).or_insert_with_key(|queue| {
-            shared
-                .batch_tasks
-                .spawn_on(run(shared.clone(), queue.clone()), &shared.core.runtime);
+            shared.batch_tasks.spawn_on(
+                run_batch_sender(shared.clone(), queue.clone()),
+                &shared.core.runtime,
+            );
             PendingQueue::default()
         });
         pending.bytes += estimated_size(&message);
@@ -133,17 +136,17 @@ pub(super) async fn send(
 }
 
 /// Sends the batches of one pending queue until it is empty.
-async fn run(shared: Arc<ProducerState>, queue: MessageQueue) {
+async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     let PendingQueues {
         batching,
         by_queue: pending_by_queue,
         ..
     } = &shared.pending_queues;
-    // If the runtime ends, the senders get an error.
+    // If the runtime shuts down and drops this task, the guard fails the waiting sends.
     let mut guard = RemoveOnDrop(&shared, Some(&queue));
     loop {
-        // `Ok` is a batch to send now. `Err` is no failure: it has the linger time left, and the signal of a full
-        // batch.
+        // Decide under the lock what to do next. `Ok(batch)` means send it now. `Err((linger time left, signal))` is
+        // not a failure: it means wait for that time, or until the signal reports a full batch.
         let next = {
             let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
@@ -200,7 +203,7 @@ async fn send_batch(
     let sent = async { shared.send(&outgoing?, SendTarget::Queue(queue)).await }.await;
     let sent = sent.map(|receipt| BatchReceipt::new(receipt, waiters.len()));
     if let Err(error) = &sent {
-        fail_followers(
+        fail_pending_with_keys(
             shared,
             queue,
             waiters.iter().map(|waiter| &*waiter.key).collect(),
@@ -208,7 +211,7 @@ async fn send_batch(
         );
     }
     for (index, waiter) in waiters.into_iter().enumerate() {
-        // Its sender may have stopped waiting.
+        // Ignore the error: the caller may have stopped waiting.
         let _ = waiter.result_sender.send(
             sent.as_ref()
                 .map(|receipt| receipt.receipt(index))
@@ -218,7 +221,7 @@ async fn send_batch(
 }
 
 /// Fails the pending messages that share a key with a failed batch, because sending them would break that key's order.
-fn fail_followers(
+fn fail_pending_with_keys(
     shared: &ProducerState,
     queue: &MessageQueue,
     keys: HashSet<&str>,

@@ -15,7 +15,7 @@ impl ProducerState {
         let timeout = self.settings.timeout;
         let deadline = Instant::now() + timeout;
         let remaining = || deadline.saturating_duration_since(Instant::now());
-        let _permit = self.permit(timeout).await?;
+        let _permit = self.acquire_permit(timeout).await?;
         // This function may complete without ever yielding, so a loop of one-way sends could starve the connection's
         // writer task.
         tokio::task::coop::consume_budget().await;

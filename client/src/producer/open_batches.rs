@@ -1,5 +1,5 @@
-//! The data structures of `Producer::send_batched`: the batches that are being filled, and the splitting of a batch's
-//! receipt into one receipt for each message.
+//! The data structures of `Producer::send_batched`: the *open* batches, which are still being filled, and the splitting
+//! of a batch's receipt into one receipt for each message.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -25,7 +25,7 @@ pub(super) struct Batcher {
     pub(super) open: Mutex<OpenBatches>,
     /// Limits the number of messages in batches that are not sent yet.
     pub(super) capacity: Semaphore,
-    /// Wakes the idle task that sends due batches, when a batch is opened.
+    /// Notified when a batch is opened, to wake the background task that sends batches when they are due.
     pub(super) opened: Notify,
     /// Buffers of finished batches, for reuse.
     pub(super) buffer_pool: Mutex<Vec<BytesMut>>,
@@ -46,7 +46,7 @@ pub(super) struct TopicBatches {
     pub(super) name: String,
     /// The first is for messages that do not wait for flush and replication, the second for those that do.
     pub(super) batches: [Option<Batch>; 2],
-    /// The number of messages in the previous batch, for each of the two.
+    /// The number of messages in the previous batch, indexed like `batches`.
     pub(super) last_counts: [usize; 2],
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Batch {
     /// The first message, as long as it is the only one. A single message is not sent as a batch.
     pub(super) only_message: Option<(Message, UniqueKey)>,
     pub(super) records: BytesMut,
-    /// Unique keys joined by `,`.
+    /// The messages' client-generated ids, joined by `,`.
     pub(super) keys: String,
     pub(super) count: usize,
     pub(super) bytes: usize,
@@ -82,15 +82,16 @@ pub(super) struct BatchReceipt {
     combined: SendReceipt,
     /// The end position of each id in `combined.id`. Empty for a single message.
     id_ends: Vec<usize>,
+    /// The same for `combined.offset_id`, the ids that the broker has assigned.
     offset_id_ends: Vec<usize>,
-    /// The end position of each *placement*, the broker's report of where one message is stored. Empty unless the batch
-    /// had a duplicate.
+    /// The same for the *placements*, the queue and offset of each message. The broker reports them only if
+    /// deduplication found a message already stored, since the offsets are then not consecutive.
     placement_ends: Vec<usize>,
 }
 
 impl BatchReceipt {
     pub(super) fn new(combined: SendReceipt, count: usize) -> Self {
-        let ends = |joined: &str| {
+        let part_ends = |joined: &str| {
             let mut ends: Vec<_> = joined
                 .match_indices(',')
                 .map(|(position, _)| position)
@@ -106,9 +107,9 @@ impl BatchReceipt {
                 placement_ends: Vec::new(),
             },
             _ => Self {
-                id_ends: ends(&combined.id),
-                offset_id_ends: ends(&combined.offset_id),
-                placement_ends: combined.placements().map(ends).unwrap_or_default(),
+                id_ends: part_ends(&combined.id),
+                offset_id_ends: part_ends(&combined.offset_id),
+                placement_ends: combined.placements().map(part_ends).unwrap_or_default(),
                 combined,
             },
         }
@@ -122,8 +123,8 @@ impl BatchReceipt {
         let placements = self.combined.placements();
         let mut receipt = SendReceipt {
             status: self.combined.status,
-            id: part(&self.combined.id, &self.id_ends, index).to_owned(),
-            offset_id: part(&self.combined.offset_id, &self.offset_id_ends, index).to_owned(),
+            id: nth_part(&self.combined.id, &self.id_ends, index).to_owned(),
+            offset_id: nth_part(&self.combined.offset_id, &self.offset_id_ends, index).to_owned(),
             queue: self.combined.queue.clone(),
             queue_offset: self
                 .combined
@@ -132,14 +133,14 @@ impl BatchReceipt {
             transaction_id: self.combined.broker_transaction_id().map(str::to_owned),
         };
         if let Some(placements) = placements {
-            receipt.apply_placements(part(placements, &self.placement_ends, index));
+            receipt.apply_placements(nth_part(placements, &self.placement_ends, index));
         }
         receipt
     }
 }
 
 /// Part `index` of a joined text whose parts end at `ends`. Empty if there are fewer parts.
-pub(super) fn part<'a>(joined: &'a str, ends: &[usize], index: usize) -> &'a str {
+pub(super) fn nth_part<'a>(joined: &'a str, ends: &[usize], index: usize) -> &'a str {
     let begin = match index.checked_sub(1) {
         Some(before) => ends.get(before).map(|end| end + 1),
         None => Some(0),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::random;
 
-/// Latency of a broker in ms, and for how many ms a broker with at least that latency is avoided.
+/// `(minimum latency, time to avoid the broker)`, both in ms, from the highest latency down.
 const AVOID_MS_BY_LATENCY: [(u64, u64); 7] = [
     (15_000, 600_000),
     (3_000, 180_000),
@@ -29,16 +29,17 @@ const FAILURE_LATENCY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct QueueSelector {
+    /// The round-robin counter of each topic.
     counters: DashMap<String, Arc<AtomicUsize>>,
     /// `None` unless slow brokers are to be avoided.
-    faults: Option<Mutex<LatencyFaults>>,
+    latencies: Option<Mutex<BrokerLatencies>>,
 }
 
 impl QueueSelector {
-    pub(super) fn new(by_latency: bool) -> Self {
+    pub(super) fn new(avoid_slow_brokers: bool) -> Self {
         Self {
             counters: DashMap::new(),
-            faults: by_latency.then(Mutex::default),
+            latencies: avoid_slow_brokers.then(Mutex::default),
         }
     }
 
@@ -75,22 +76,24 @@ impl QueueSelector {
         now: Instant,
     ) -> Option<&'q MessageQueue> {
         let start = self.next_index(topic);
-        let is_other = |queue: &MessageQueue| last_broker != Some(&queue.broker_name);
-        let Some(faults) = &self.faults else {
-            return next_suitable(queues, start, is_other);
+        let is_at_other_broker = |queue: &MessageQueue| last_broker != Some(&queue.broker_name);
+        let Some(latencies) = &self.latencies else {
+            return next_suitable(queues, start, is_at_other_broker);
         };
-        let mut faults = faults.lock();
+        let mut latencies = latencies.lock();
         let available = queues
             .iter()
             .cycle()
             .skip(start % queues.len().max(1))
             .take(queues.len())
-            .find(|queue| is_other(queue) && faults.is_available(&queue.broker_name, now));
+            .find(|queue| {
+                is_at_other_broker(queue) && latencies.is_available(&queue.broker_name, now)
+            });
         if available.is_some() {
             return available;
         }
         // Every other broker is being avoided, so fall back to one of the better ones.
-        let least_bad = faults.least_bad(now);
+        let least_bad = latencies.least_bad(now);
         next_suitable(queues, start, |queue| {
             Some(&queue.broker_name) == least_bad.as_ref()
         })
@@ -102,8 +105,8 @@ impl QueueSelector {
     }
 
     fn record_at(&self, broker: &str, latency: Option<Duration>, now: Instant) {
-        if let Some(faults) = &self.faults {
-            faults
+        if let Some(latencies) = &self.latencies {
+            latencies
                 .lock()
                 .record(broker, latency.unwrap_or(FAILURE_LATENCY), now);
         }
@@ -111,7 +114,7 @@ impl QueueSelector {
 
     /// Whether queues are only used in turn, without regard to latency.
     pub(super) fn is_round_robin(&self) -> bool {
-        self.faults.is_none()
+        self.latencies.is_none()
     }
 
     fn next_index(&self, topic: &str) -> usize {
@@ -121,10 +124,13 @@ impl QueueSelector {
         self.counter(topic).fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The counter for the queues of a topic.
+    /// The topic's round-robin counter, which starts at a random value.
     pub(super) fn counter(&self, topic: &str) -> Arc<AtomicUsize> {
-        let first = || Arc::new(AtomicUsize::new(random::below(1 << 16)));
-        let counter = self.counters.entry(topic.to_owned()).or_insert_with(first);
+        let new_counter = || Arc::new(AtomicUsize::new(random::below(1 << 16)));
+        let counter = self
+            .counters
+            .entry(topic.to_owned())
+            .or_insert_with(new_counter);
         counter.clone()
     }
 }
@@ -145,12 +151,12 @@ fn next_suitable(
 
 /// For each broker its latency, and until when it is avoided.
 #[derive(Debug, Default)]
-struct LatencyFaults {
+struct BrokerLatencies {
     brokers: HashMap<String, (Duration, Instant)>,
-    cursor: usize,
+    round_robin_counter: usize,
 }
 
-impl LatencyFaults {
+impl BrokerLatencies {
     fn record(&mut self, broker: &str, latency: Duration, now: Instant) {
         let ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         let avoid = AVOID_MS_BY_LATENCY
@@ -177,8 +183,8 @@ impl LatencyFaults {
         let mut all: Vec<_> = self.brokers.iter().collect();
         all.sort_by_key(|(_, (latency, until))| (*until > now, *latency, *until));
         let half = (all.len() / 2).max(1);
-        self.cursor = self.cursor.wrapping_add(1);
-        all.get(self.cursor % half)
+        self.round_robin_counter = self.round_robin_counter.wrapping_add(1);
+        all.get(self.round_robin_counter % half)
             .map(|(broker, _)| (*broker).clone())
     }
 }

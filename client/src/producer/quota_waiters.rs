@@ -35,7 +35,8 @@ pub(super) struct QuotaWaitQueues {
 
 #[derive(Default)]
 pub(super) struct WaitQueue {
-    /// By ticket. A send stays here until its request is written, so that the next one cannot overtake it on another thread.
+    /// The waiting sends, by ticket. A send stays here until its request is written, so that the next one cannot
+    /// overtake it on another thread.
     waiting: BTreeMap<u64, Arc<Notify>>,
     in_flight: usize,
     throttle: Option<Box<Throttle>>,
@@ -45,8 +46,8 @@ pub(super) struct WaitQueue {
 pub(super) struct Throttle {
     refusal: Command,
     until: Instant,
-    /// How many sends may be in flight. Stays 0 until all sends that were in flight at the refusal have been answered,
-    /// since they may be older than the waiting sends.
+    /// How many sends may be in flight. A refusal sets it to 0, and no send starts until those in flight are answered:
+    /// they may be refused too, and be older than the waiting ones. The first send to resume sets it to 1.
     window: usize,
 }
 
@@ -86,8 +87,9 @@ impl WaitQueue {
         }
     }
 
-    /// Counts a send as in flight, and returns the request flag by which the broker keeps the order: `FLAG_FOLLOWS` if
-    /// another send is in flight, `FLAG_RESUMES` if this send goes first after a refusal, otherwise 0.
+    /// Counts a send as in flight, and returns its request flag, with which the broker keeps the order. `FLAG_FOLLOWS`,
+    /// if another send is in flight, makes the broker refuse this send if it has refused an earlier one.
+    /// `FLAG_RESUMES`, on the first send after a refusal, ends that. Otherwise the flag is 0.
     fn start_send(&mut self) -> i32 {
         self.in_flight += 1;
         if self.in_flight > 1 {
@@ -135,10 +137,10 @@ impl QuotaWaiter<'_> {
         if now >= give_up_at {
             return Err(Box::new(throttle.refusal.clone()));
         }
-        let is_behind = wait_queue.waiting.range(..self.ticket).next().is_some();
+        let has_older_waiter = wait_queue.waiting.range(..self.ticket).next().is_some();
         // Wait to be woken if an older send is waiting or the window is full. A window of 0 admits one send once none
         // is in flight.
-        if is_behind || wait_queue.in_flight >= throttle.window.max(1) {
+        if has_older_waiter || wait_queue.in_flight >= throttle.window.max(1) {
             return Ok(Some(give_up_at));
         }
         // This send is next, and waits only for the retry-after time.

@@ -1,4 +1,7 @@
 //! [`SendReceipt`]: where a broker stored a message.
+//!
+//! A topic may deduplicate messages. The broker's answer then has *placements*: a comma-separated list that says, for
+//! each message sent, where it is stored and whether it is a duplicate of an earlier copy.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
@@ -11,15 +14,14 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// A new field in `SendReceipt` would break programs that construct or destructure it. So if a send has duplicates,
-/// `transaction_id` holds this prefix, the placements, a space, and then its usual value. The *placements* are the
-/// broker's comma-separated list of where each message is stored and whether it is a duplicate.
+/// Marks a `transaction_id` that also carries placements, in the form `repeats=PLACEMENTS USUAL_VALUE`. They are packed
+/// into that field because adding a field to `SendReceipt` would break programs that construct or destructure it.
 const DUPLICATES_PREFIX: &str = "repeats=";
 
 /// How a message was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendStatus {
-    /// Stored as the broker is configured to.
+    /// Stored, and flushed and replicated as far as the broker's configuration requires.
     Stored,
     /// Stored, but the flush to disk was not confirmed in time.
     FlushTimeout,
@@ -36,20 +38,22 @@ pub struct SendReceipt {
     pub status: SendStatus,
     /// The unique key that this client assigned, or for a duplicate that of the first copy. For a batch, the keys are joined by `,`.
     pub id: String,
-    /// The offset message id. For a batch, the ids are joined by `,`.
+    /// The id that the broker assigned, made of its address and the commit-log offset. For a batch, the ids are joined
+    /// by `,`.
     pub offset_id: String,
     /// The queue.
     pub queue: MessageQueue,
     /// Offset in the queue. For a batch, that of the first message.
     pub queue_offset: i64,
-    /// Transaction id, if the broker gave one. For a timed message it is the [recall handle](Self::recall_handle). If the
-    /// send has [duplicates](Self::duplicates), it is a text that only the methods of the receipt read.
+    /// Transaction id, if the broker gave one. For a timed message it is the [recall handle](Self::recall_handle). If
+    /// the send has [duplicates](Self::duplicates), the value has an internal format: use the receipt's methods
+    /// instead.
     pub transaction_id: Option<String>,
 }
 
 impl SendReceipt {
-    /// The handle with which a timed message is [recalled](crate::Producer::recall). `None` if the message is not
-    /// scheduled for later delivery.
+    /// The handle with which a timed message can be [recalled](crate::Producer::recall), that is, cancelled before its
+    /// delivery. `None` if the message is not scheduled for later delivery.
     pub fn recall_handle(&self) -> Option<&str> {
         let handle = self.broker_transaction_id();
         handle.filter(|handle| handle.parse::<RecallHandle>().is_ok())

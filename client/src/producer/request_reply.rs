@@ -70,13 +70,15 @@ pub(super) async fn request(
     }
 }
 
-/// On the first use of a topic, looks up the reply topics of its clusters and sends their brokers a heartbeat.
+/// On the first use of a topic, looks up the reply topics of its clusters, and sends their brokers a heartbeat so that
+/// they can push replies to this client.
 async fn register_for_replies(
     shared: &ProducerState,
     topic: &str,
     timeout: Duration,
 ) -> Result<()> {
     let core = &shared.core;
+    // A cached route means that the topic was used before.
     if core.routes.get(topic).is_some() {
         return Ok(());
     }
@@ -96,19 +98,19 @@ async fn register_for_replies(
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    // Wait for only a sixth of the timeout, because failing over from a hung broker may cost the request and the reply
-    // a third each. The heartbeats continue in the background.
+    // A hung broker never answers its heartbeat. It may also cost the request and the reply a third of the timeout
+    // each, before they fail over. So wait only a sixth here; the heartbeats continue in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     Ok(())
 }
 
 pub(super) async fn reply(
     shared: &Arc<ProducerState>,
-    to: &Delivery,
+    request: &Delivery,
     body: Bytes,
 ) -> Result<SendReceipt> {
     let required_property = |name: &'static str| {
-        to.property(name).map(str::to_owned).ok_or_else(|| {
+        request.property(name).map(str::to_owned).ok_or_else(|| {
             Error::invalid(
                 "request",
                 format!("the message has no property {name}: it expects no reply"),
@@ -125,7 +127,7 @@ pub(super) async fn reply(
         property::REPLY_TO_CLIENT,
         required_property(property::REPLY_TO_CLIENT)?,
     );
-    if let Some(ttl) = to.property(property::TTL) {
+    if let Some(ttl) = request.property(property::TTL) {
         message.set_reserved(property::TTL, ttl);
     }
     message.set_reserved(property::MSG_TYPE, "reply");

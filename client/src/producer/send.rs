@@ -130,8 +130,8 @@ pub(super) struct SendAttempts {
     started: Instant,
     deadline: Instant,
     /// The attempts that count towards the retry limit, because they may have reached a broker.
-    counted: u32,
-    total: u32,
+    counted_attempts: u32,
+    total_attempts: u32,
     /// The names of the brokers tried, in order.
     brokers: Vec<String>,
     /// The queue of the last attempt.
@@ -163,7 +163,7 @@ impl ProducerState {
         timeout: Duration,
     ) -> Result<SendReceipt> {
         let started = Instant::now();
-        let _permit = self.permit(timeout).await?;
+        let _permit = self.acquire_permit(timeout).await?;
         self.send_with_permit(outgoing, target, started, timeout)
             .await
     }
@@ -200,7 +200,7 @@ impl ProducerState {
     }
 
     /// Waits until another send may be in flight.
-    pub(super) async fn permit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>> {
+    pub(super) async fn acquire_permit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>> {
         if let Ok(permit) = self.in_flight.try_acquire() {
             return Ok(permit);
         }
@@ -243,7 +243,9 @@ impl ProducerState {
             let backoff = match error {
                 // Skip the backoff while exactly one attempt is uncounted, typically a first attempt that could not
                 // connect: another broker can be tried at once.
-                Error::Call(_) if attempts.counted + 1 == attempts.total => Duration::ZERO,
+                Error::Call(_) if attempts.counted_attempts + 1 == attempts.total_attempts => {
+                    Duration::ZERO
+                }
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
@@ -258,7 +260,7 @@ impl ProducerState {
                 ambiguous_error = Some(error);
             }
             // Only the first retry may go without any pause.
-            if attempts.total > 1 || !backoff.is_zero() {
+            if attempts.total_attempts > 1 || !backoff.is_zero() {
                 attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
             }
@@ -303,24 +305,26 @@ impl ProducerState {
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
-        // Check retryability as for `Any`: pinning is what makes the retry of a fixed-queue send safe.
+        // A send to a fixed queue is retryable only once it is pinned. So ask whether the error would be retryable for
+        // a send to any queue.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
-        // Pinning matters only to allow that retry, or to keep a retry from reaching another broker set (a master and
-        // its slaves).
+        // Pinning has two uses: it makes the retry of a fixed-queue send safe, and it keeps a retry from reaching
+        // another broker set (a master and its slaves), which could not recognise the duplicate. Skip the lookup if
+        // neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
-            // If it is unknown whether the topic deduplicates, failing over from a slow broker would risk a duplicate
-            // and gain little.
+            // The lookup may fail too. After a timeout, pin anyway: failing over from a broker that is only slow would
+            // risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
             let has_window = self.has_dedup_window(topic, attempts.deadline).await;
             attempts.pinned_to_queue = has_window.unwrap_or(pin_if_unknown);
         }
     }
 
-    /// Whether another attempt is allowed. Master changes and retryable unsent requests are retried until the deadline,
-    /// other errors up to the retry limit.
+    /// Whether another attempt is allowed. Refusals during a master change, and retryable errors before the request was
+    /// sent, are retried until the deadline. Other errors are retried only up to the retry limit.
     fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
@@ -335,10 +339,12 @@ impl ProducerState {
             error if is_over_quota(error) => false,
             Error::TopicNotFound { .. } => false,
             error if error.never_sent() => error.is_retryable(),
-            Error::Call(_) => !retry_may_duplicate && attempts.counted <= self.settings.retries,
+            Error::Call(_) => {
+                !retry_may_duplicate && attempts.counted_attempts <= self.settings.retries
+            }
             Error::Refused { code, .. } => {
                 !retry_may_duplicate
-                    && attempts.counted <= self.settings.retries
+                    && attempts.counted_attempts <= self.settings.retries
                     && self.settings.retry_codes.contains(code)
             }
             _ => false,
@@ -352,7 +358,7 @@ impl ProducerState {
         target: &SendTarget<'_>,
         attempts: &mut SendAttempts,
     ) -> Result<SendReceipt> {
-        attempts.total += 1;
+        attempts.total_attempts += 1;
         let route = self.route_until(&outgoing.topic, attempts.deadline).await?;
         let last_broker = attempts.brokers.last().map(String::as_str);
         // Deduplication may dictate the queue: that of an earlier attempt, or one at the broker responsible for the
@@ -392,7 +398,7 @@ impl ProducerState {
         let can_fail_over = matches!(target, SendTarget::Any)
             && required_queue.is_none()
             && !attempts.has_timed_out
-            && attempts.counted < self.settings.retries
+            && attempts.counted_attempts < self.settings.retries
             && self
                 .hung_brokers
                 .has_alternative(&route.writable, &queue.broker_name);
@@ -465,10 +471,10 @@ impl ProducerState {
             Ok(receipt)
                 if receipt.status != SendStatus::Stored
                     && self.settings.retry_if_unconfirmed
-                    && attempts.counted < self.settings.retries
+                    && attempts.counted_attempts < self.settings.retries
                     && may_resend_unconfirmed =>
             {
-                attempts.counted += 1;
+                attempts.counted_attempts += 1;
                 Err(Error::Refused {
                     addr: addr.to_owned(),
                     code: response::SYSTEM_BUSY,
@@ -476,7 +482,8 @@ impl ProducerState {
                 })
             }
             Err(error) => {
-                attempts.counted += u32::from(!error.never_sent() && !is_master_change(&error));
+                attempts.counted_attempts +=
+                    u32::from(!error.never_sent() && !is_master_change(&error));
                 Err(error)
             }
             ok => ok,
@@ -527,7 +534,7 @@ impl ProducerState {
         }
     }
 
-    /// The route for sending. From now on it is refreshed regularly.
+    /// Returns the topic's route, and adds the topic to those whose routes are refreshed regularly.
     pub(super) async fn route(&self, topic: &str) -> Result<Arc<Route>> {
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.to_owned(), ());
@@ -654,8 +661,8 @@ impl SendAttempts {
         Self {
             started,
             deadline: started + timeout,
-            counted: 0,
-            total: 0,
+            counted_attempts: 0,
+            total_attempts: 0,
             brokers: Vec::new(),
             queue_id: 0,
             maybe_stored_in: None,
@@ -668,7 +675,7 @@ impl SendAttempts {
     /// The state after a first attempt at this queue.
     pub(super) fn after_first(started: Instant, timeout: Duration, queue: &MessageQueue) -> Self {
         let mut attempts = Self::new(started, timeout);
-        attempts.total = 1;
+        attempts.total_attempts = 1;
         attempts.record_queue(queue);
         attempts
     }
@@ -687,12 +694,12 @@ impl SendAttempts {
     /// Wraps the error with the history of the attempts. The error of a single attempt stays unwrapped, unless it is a
     /// transport error.
     fn into_error(self, topic: &str, error: Error) -> Error {
-        if self.total <= 1 && !matches!(error, Error::Call(_)) {
+        if self.total_attempts <= 1 && !matches!(error, Error::Call(_)) {
             return error;
         }
         Error::SendFailed {
             topic: topic.to_owned(),
-            attempts: self.total,
+            attempts: self.total_attempts,
             elapsed: self.started.elapsed(),
             brokers: self.brokers.join(","),
             source: Box::new(error),

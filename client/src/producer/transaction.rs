@@ -24,10 +24,11 @@ use crate::hooks::{SendHook, TransactionEnd};
 use crate::message::Message;
 use crate::panics::panic_text;
 
-/// Time limit for reporting how a checked transaction ended.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time limit for sending the checker's decision to the broker.
+const CHECK_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A message that waits to be committed or rolled back. If it is dropped before, the broker will ask the checker.
+/// An open transaction, whose half message is stored. If this value is dropped without a commit or rollback, the broker
+/// will ask the checker.
 #[must_use = "the broker asks about a transaction that is neither committed nor rolled back"]
 pub struct Transaction {
     shared: Arc<ProducerState>,
@@ -42,10 +43,12 @@ impl Transaction {
         &self.receipt
     }
 
-    /// Delivers the message. The request has no answer. If it is lost, the broker asks the checker.
+    /// Commits the transaction, which makes the message visible to consumers. The request is one-way: if it is lost,
+    /// the broker asks the checker.
     ///
     /// # Errors
-    /// [`Error::TransactionLeftOpen`]. The checker decides then too, so do not repeat the transaction.
+    /// [`Error::TransactionLeftOpen`] if the request could not be sent. The broker will ask the checker, so do not send
+    /// the message again.
     pub async fn commit(self) -> Result<()> {
         self.end(TransactionState::Commit).await
     }
@@ -55,7 +58,7 @@ impl Transaction {
         self.end(TransactionState::Rollback).await
     }
 
-    /// Ends the transaction in this way. Fails as [`commit`](Self::commit) does.
+    /// Reports `state` to the broker as the transaction's outcome. Fails as [`commit`](Self::commit) does.
     pub async fn end(self, state: TransactionState) -> Result<()> {
         let sent = self.send_end(state).await;
         sent.map_err(|error| Error::TransactionLeftOpen {
@@ -135,7 +138,7 @@ fn notify_hooks(hooks: &[Arc<dyn SendHook>], end: &TransactionEnd<'_>) {
     }
 }
 
-/// Calls the checker on a request of the broker, and reports its decision.
+/// Handles a check from the broker at `addr`: runs the checker in a new task, and sends its decision back.
 pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
     let Some(checker) = shared.transaction_checker.clone() else {
         tracing::warn!(
@@ -174,7 +177,7 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
                     )
                 }
             };
-            let answer = EndTransactionRequest {
+            let end_header = EndTransactionRequest {
                 producer_group: &group,
                 tran_state_table_offset: header.tran_state_table_offset,
                 commit_log_offset: header.commit_log_offset,
@@ -184,7 +187,7 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
                 transaction_id: header.transaction_id,
                 bname: header.bname,
             };
-            let mut request = Command::request_with(request::END_TRANSACTION, &answer);
+            let mut request = Command::request_with(request::END_TRANSACTION, &end_header);
             if let Some(remark) = remark {
                 request = request.with_remark(remark);
             }
@@ -202,10 +205,11 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
                 },
             );
             let sent =
-                tokio::time::timeout(CHECK_TIMEOUT, core.remoting.oneway(&addr, request)).await;
+                tokio::time::timeout(CHECK_REPLY_TIMEOUT, core.remoting.oneway(&addr, request))
+                    .await;
             sent.map_err(|_| Error::Timeout {
                 what: "the end of a transaction was not sent".to_owned(),
-                after: CHECK_TIMEOUT,
+                after: CHECK_REPLY_TIMEOUT,
             })??;
             Ok::<_, Error>(())
         };
