@@ -99,8 +99,8 @@ pub fn read_with_fallback<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<Option<Read<V>>, AtomicFileError> {
-    let (read, broken) = read_main_or_backup(path, parse)?;
-    if broken {
+    let (read, is_main_corrupt) = read_main_or_backup(path, parse)?;
+    if is_main_corrupt {
         rename(path, &with_suffix(path, ".broken"))?;
     }
     Ok(read)
@@ -144,9 +144,9 @@ fn read_main_or_backup<V, E: fmt::Display>(
         }),
         (Some(content), main) => match parse(&content) {
             Ok(value) => {
-                let broken = main.is_some();
+                let is_main_corrupt = main.is_some();
                 let origin = Origin::Backup(main.unwrap_or_else(|| "missing or empty".into()));
-                Ok((Some(Read { value, origin }), broken))
+                Ok((Some(Read { value, origin }), is_main_corrupt))
             }
             Err(error) => Err(AtomicFileError::Damaged {
                 path: path.into(),
@@ -173,15 +173,17 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
         .map_err(io_error("create the folder", folder))?;
 
     let _write_guard = lock_of(&target).lock();
-    let old = match fs::metadata(&target) {
+    let old_metadata = match fs::metadata(&target) {
         Ok(meta) => Some(meta),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(io_error("look at", &target)(error)),
     };
-    let mode = old.as_ref().map_or(new_mode, |meta| meta.mode() & 0o7777);
+    let mode = old_metadata
+        .as_ref()
+        .map_or(new_mode, |meta| meta.mode() & 0o7777);
 
     let temporary = with_suffix(&target, ".tmp");
-    if let Err(error) = write_temporary(&temporary, content, mode, old.is_some()) {
+    if let Err(error) = write_temporary(&temporary, content, mode, old_metadata.is_some()) {
         // A partly written file would only waste space on a full disk.
         let _ = fs::remove_file(&temporary);
         // The folder of a bind-mounted file may be read-only while the file itself is writable.
@@ -190,8 +192,8 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
             false => Err(error),
         };
     }
-    // An empty file must not replace a usable backup.
-    if old.is_some_and(|meta| meta.len() > 0) {
+    // Back up the old content unless it is empty, since an empty file must not replace a usable backup.
+    if old_metadata.is_some_and(|meta| meta.len() > 0) {
         keep_backup(&target)?;
     }
     if let Err(error) = rename(&temporary, &target) {
@@ -207,8 +209,8 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
         .map_err(io_error("sync the folder", folder))
 }
 
-/// Overwrites the file, and only then truncates it, so that it is never empty. An empty ACL or configuration file would
-/// be accepted as valid.
+/// Overwrites the file, and only then truncates it to the new length. Truncating first could expose an empty file to a
+/// reader or a crash, and an empty ACL or configuration file is accepted as valid.
 fn write_in_place(path: &Path, content: &[u8]) -> Result<(), AtomicFileError> {
     let written = OpenOptions::new()
         .write(true)
@@ -262,7 +264,8 @@ fn keep_backup(target: &Path) -> Result<(), AtomicFileError> {
             .map_err(io_error("sync", &staging))?;
     }
     rename(&staging, &backup)?;
-    // If both names are already links to the same file, renaming does nothing and the first name stays.
+    // If `staging` and `backup` were already hard links to the same file, the rename did nothing, and `staging` still
+    // exists.
     let _ = fs::remove_file(&staging);
     Ok(())
 }

@@ -48,7 +48,8 @@ impl Clock {
         (Self(Source::Manual(time.clone())), time)
     }
 
-    /// Reads both clocks. For a manual clock, each move other than [`ManualTime::step_ms`] is time that has passed.
+    /// Reads the wall clock and the monotonic clock. For a manual clock, `set_ms` and `advance` move both, and
+    /// [`ManualTime::step_ms`] moves only the wall clock.
     #[doc(hidden)]
     #[must_use]
     pub fn read(&self) -> ClockReading {

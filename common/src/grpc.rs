@@ -1,5 +1,8 @@
 //! Configuration keys and command-line options of the gRPC proxy. They are in this shared crate because a broker can
 //! run an embedded proxy, and accepts them too.
+//!
+//! *SDK clients* use the gRPC protocol of RocketMQ 5. *Classic* clients use RocketMQ's older TCP protocol, which the
+//! proxy's *gateway* relays on the same port. *Balancers* are load balancers in front of the proxy.
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -8,7 +11,8 @@ use std::path::PathBuf;
 use crate::acl::internal::Network;
 use crate::config::{ByteSize, Reading, Value};
 
-/// Start scripts and test containers wait for this line of RocketMQ's proxy.
+/// The line that RocketMQ's proxy prints once it has started. This proxy prints it too, because start scripts and test
+/// containers wait for it.
 #[doc(hidden)]
 pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
 

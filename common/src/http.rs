@@ -91,7 +91,7 @@ impl Request {
 /// An HTTP response with a text body.
 #[derive(Debug, Clone)]
 pub struct Response {
-    /// `200 OK`, …
+    /// The status code and reason, such as `200 OK`.
     pub status: &'static str,
     /// Headers other than the length.
     pub headers: Vec<(&'static str, &'static str)>,
@@ -115,7 +115,7 @@ impl Response {
     }
 }
 
-/// An HTTP response whose body may be a binary file.
+/// Like [`Response`], but the body may also be a binary file to download.
 #[derive(Debug, Clone)]
 pub struct Reply {
     head: Response,
@@ -153,7 +153,7 @@ impl From<Response> for Reply {
 pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
     /// The connections that have not sent a request yet. When there are too many, the oldest is evicted.
-    unidentified: UnidentifiedConnections,
+    awaiting_request: UnidentifiedConnections,
 }
 
 impl HttpAcceptor {
@@ -176,7 +176,8 @@ impl HttpAcceptor {
         })
     }
 
-    /// As [`HttpAcceptor::new`], with a function that returns the value of a `tls.` key.
+    /// As [`HttpAcceptor::new`], with the TLS settings read through `value`, which looks up a `tls.*` configuration
+    /// key.
     ///
     /// # Errors
     /// The certificate cannot be used.
@@ -190,7 +191,8 @@ impl HttpAcceptor {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
-    /// As [`exchange`]. Until its request has arrived, the connection may be closed to make room for newer ones.
+    /// Returns a future that serves one request on `stream` with `answer`. Until the request has arrived, the
+    /// connection may be closed to make room for newer ones.
     pub fn exchange<F, A>(
         &mut self,
         stream: TcpStream,
@@ -215,7 +217,7 @@ impl HttpAcceptor {
         F: Future<Output: Into<Reply>>,
         A: FnOnce(Request) -> F,
     {
-        let (tls, eviction) = (self.tls.clone(), self.unidentified.add());
+        let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
         // The connection can be evicted while `eviction` is alive. Evicting it cancels the `CancellationToken` inside.
         let cancellation = (*eviction).clone();
         let exchange = async move {
@@ -268,8 +270,8 @@ where
         None => return Ok(()),
         Some(read) => read,
     };
-    // After a valid request, the token is dropped here, so the connection can no longer be evicted. After a refusal it
-    // is kept.
+    // A valid request drops the eviction token here, which protects the connection from eviction. A refused request
+    // keeps the token, so its connection can still be evicted while its input is drained.
     let _evictable_while_draining = request_or_refusal.is_err().then_some(eviction);
     let is_refused = request_or_refusal.is_err();
     let with_body = request_or_refusal
@@ -304,8 +306,8 @@ where
     Ok(())
 }
 
-/// Reads a complete request. The inner `Err` is the answer to a wrong one. `None`: the client closed the connection
-/// first.
+/// Reads a complete request. Returns `Some(Err(response))` for an invalid request, and `None` if the client closed the
+/// connection first.
 async fn read_request(
     stream: &mut Stream,
     max_body: usize,

@@ -78,7 +78,8 @@ impl Value for LogFilter {
 
     fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
         let text = text.trim();
-        // `tracing` would take an unknown level for a module name and log nothing else.
+        // Validate the levels here: `tracing` would take a misspelled level for a module name, and silence all other
+        // modules.
         let is_valid = |part: &str| match part.split_once('=') {
             Some((module, level)) => !module.trim().is_empty() && is_level(level),
             None => is_level(part),
@@ -124,8 +125,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
-    /// Logs the pending counts of repeated lines when dropped. Declared before `_worker`, so that those lines are still
-    /// written.
+    /// Repeated log lines are suppressed and counted. Dropping this guard logs the remaining counts. It is declared
+    /// before `_worker`, so that the writer thread still runs then.
     _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }
@@ -136,9 +137,9 @@ impl Logging {
     /// # Errors
     /// [`LoggingError::Filter`]. The old level stays.
     pub fn set_level(&self, level: &LogFilter) -> Result<(), LoggingError> {
-        let refused = || LoggingError::Filter(level.0.clone());
-        let filter = build_filter(level).map_err(|_| refused())?;
-        self.filter.reload(filter).map_err(|_| refused())
+        let filter_error = || LoggingError::Filter(level.0.clone());
+        let filter = build_filter(level).map_err(|_| filter_error())?;
+        self.filter.reload(filter).map_err(|_| filter_error())
     }
 
     /// The number of lines dropped because they came too fast.
@@ -148,8 +149,9 @@ impl Logging {
     }
 }
 
-/// Adds two defaults that `level` overrides only by naming them. The audit log stays at `info`. openraft is off,
-/// because it logs every request to an unreachable name server, and the name server logs what matters itself.
+/// Builds the filter from `level` and two per-module defaults, which apply unless `level` names those modules. The
+/// audit log stays at `info`. openraft is off, because it logs every request to an unreachable name server, and the
+/// name server logs what matters itself.
 fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }
@@ -162,10 +164,10 @@ static GLOBAL_FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::
 /// # Errors
 /// [`LoggingError::Filter`]. The old level stays.
 pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
-    let refused = || LoggingError::Filter(level.0.clone());
-    let filter = build_filter(level).map_err(|_| refused())?;
+    let filter_error = || LoggingError::Filter(level.0.clone());
+    let filter = build_filter(level).map_err(|_| filter_error())?;
     GLOBAL_FILTER.get().map_or(Ok(()), |handle| {
-        handle.reload(filter).map_err(|_| refused())
+        handle.reload(filter).map_err(|_| filter_error())
     })
 }
 
@@ -178,7 +180,7 @@ pub fn init(config: &LogConfig, prefix: &str) -> Result<Logging, LoggingError> {
     let repeats = repeats::RepeatFilter::default();
     let subscriber = subscriber.with(repeats.clone());
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::Twice)?;
-    logging._final_counts = Some(repeats.start_counts());
+    logging._final_counts = Some(repeats.spawn_count_logger());
     let _ = GLOBAL_FILTER.set(logging.filter.clone());
     if let Some(problem) = minimq_protocol::time_zone::problem() {
         tracing::warn!("{problem}");
@@ -248,11 +250,11 @@ fn open_writer(
         let (writer, worker) = tracing_appender::non_blocking(io::stderr());
         return Ok((writer, worker, colours));
     };
-    let refused = |reason: String| LoggingError::Folder {
+    let folder_error = |reason: String| LoggingError::Folder {
         folder: folder.clone(),
         reason,
     };
-    std::fs::create_dir_all(folder).map_err(|error| refused(error.to_string()))?;
+    std::fs::create_dir_all(folder).map_err(|error| folder_error(error.to_string()))?;
     let max_files = usize::try_from(config.max_files).unwrap_or(usize::MAX);
     let (writer, worker) = match config.rotation {
         LogRotation::Daily => {
@@ -262,13 +264,13 @@ fn open_writer(
                 .filename_suffix("log")
                 .max_log_files(max_files)
                 .build(folder)
-                .map_err(|error| refused(error.to_string()))?;
+                .map_err(|error| folder_error(error.to_string()))?;
             tracing_appender::non_blocking(file)
         }
         LogRotation::Size => {
             let file =
                 rolling::SizeRollingFile::open(folder, prefix, config.max_file_size.0, max_files)
-                    .map_err(|error| refused(error.to_string()))?;
+                    .map_err(|error| folder_error(error.to_string()))?;
             tracing_appender::non_blocking(file)
         }
     };

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::system;
 
-/// The memory that this process may use, bytes: that of the machine, or the limit of its control group.
+/// The memory that this process may use, in bytes: the machine's total, or the limit of its cgroup if that is lower.
 #[must_use]
 pub fn available() -> u64 {
     let groups = system::read_proc("self/cgroup").unwrap_or_default();
@@ -21,8 +21,9 @@ pub fn at_most(preferred: usize, divisor: u64) -> usize {
     preferred.min(usize::try_from(available() / divisor).unwrap_or(usize::MAX))
 }
 
-/// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and of their ancestors. In a
-/// container, the process's own cgroup may be mounted as the root.
+/// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and of their ancestors. Missing
+/// files are skipped: in a container, the process's own cgroup may be mounted as the root, so that the listed path does
+/// not exist.
 fn cgroup_limit(groups: &str, mounts: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {
         // A line is `ID:CONTROLLERS:PATH`. The controllers are empty for cgroup v2, and listed for v1.

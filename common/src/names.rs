@@ -5,7 +5,7 @@
 pub const NAMESRV_ADDR: &str = "NAMESRV_ADDR";
 /// Default host of the address server.
 pub const DEFAULT_ADDRESS_SERVER: &str = "jmenv.tbsite.net";
-/// Default sub-group of the address server.
+/// Default sub-group: the last path segment of the address server's URL.
 pub const DEFAULT_ADDRESS_SUBGROUP: &str = "nsaddr";
 
 /// A part of a name-server list that is not an address.
@@ -53,7 +53,8 @@ pub fn from_environment() -> Option<String> {
         .filter(|list| !list.trim().is_empty())
 }
 
-/// URL of the address server. Adds port 8080 unless `domain` has a port, and the unit name as a suffix.
+/// URL of the address server, in RocketMQ's format. Adds port 8080 unless `domain` has a port. `unit` is RocketMQ's
+/// `unitName`, which selects one deployment's list.
 #[must_use]
 pub fn address_server_url(domain: &str, subgroup: &str, unit: Option<&str>) -> String {
     let port = if domain.contains(':') { "" } else { ":8080" };
@@ -63,7 +64,7 @@ pub fn address_server_url(domain: &str, subgroup: &str, unit: Option<&str>) -> S
     format!("http://{domain}{port}/rocketmq/{subgroup}{suffix}")
 }
 
-/// The name servers in the answer of an address server, which is the first line.
+/// Parses the response body of an address server. Its first line is the name-server list.
 ///
 /// # Errors
 /// As [`parse_list`].

@@ -1,4 +1,6 @@
 //! What all server programs share: options, configuration, the first log lines, and the exit status.
+//!
+//! A *key* is a configuration setting. Surplus positional arguments (`words`) are ignored with a warning.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -234,19 +236,19 @@ pub fn warn_and_raise_limits<T: Section>(config: &Config<T>) {
     }
 }
 
-/// Runs a server on up to eight threads, plus up to `blocking` threads for work that blocks.
+/// Runs a server on up to eight threads, plus up to `blocking_threads` for work that blocks.
 ///
 /// # Errors
 /// The error of the server, or a thread could not be started.
 pub fn block_on(
     name: &str,
-    blocking: usize,
+    blocking_threads: usize,
     server: impl Future<Output = Result<(), String>>,
 ) -> Result<(), String> {
     let threads = std::thread::available_parallelism().map_or(2, |threads| threads.get());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads.clamp(2, 8))
-        .max_blocking_threads(blocking)
+        .max_blocking_threads(blocking_threads)
         .thread_name(name)
         .enable_all()
         .build()
@@ -256,8 +258,8 @@ pub fn block_on(
     result
 }
 
-/// Waits until all connections are closed. `stop` gives open requests the time `drain` and returns how many
-/// connections it closed before they were done.
+/// Awaits `stop`, a server's shutdown, for at most `drain` plus a grace period. `stop` must give in-flight requests
+/// `drain` to finish, and return how many connections it then closed by force.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
     let stop = async {
         let cut_off = stop.await;

@@ -119,11 +119,11 @@ impl PropertiesFile {
             && old != value
         {
             // Keep the key and separator as they were written, if they are on one line.
-            let start = prefix_len.map_or_else(
+            let key_prefix = prefix_len.map_or_else(
                 || escaped_key_prefix(key, true),
                 |length| raw[..length].to_owned(),
             );
-            self.lines[last] = self.entry(start, key, value, *line);
+            self.lines[last] = self.new_entry_line(key_prefix, key, value, *line);
         }
         for &index in earlier.iter().rev() {
             self.lines.remove(index);
@@ -159,28 +159,29 @@ impl PropertiesFile {
     }
 
     fn append(&mut self, key: &str, value: &str) {
-        let end = self.newline();
+        let newline = self.newline();
         if let Some(Line::Other(raw) | Line::Entry { raw, .. }) = self.lines.last_mut() {
-            // End the last line first. A trailing backslash would join the new entry to it, so add an empty line for
-            // the backslash to join, or drop the backslash if the line has no line end.
-            let dangling = ends_with_continuation(raw);
+            // Make sure that the new entry starts on a line of its own. If the last line ends in a continuation
+            // backslash, it would swallow the entry. So if that line has a line end, add an empty line for it to
+            // continue into. If it has none, remove the backslash.
+            let has_continuation = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
-                if dangling {
-                    raw.push_str(end);
+                if has_continuation {
+                    raw.push_str(newline);
                 }
             } else {
-                if dangling {
+                if has_continuation {
                     raw.pop();
                 }
-                raw.push_str(end);
+                raw.push_str(newline);
             }
         }
-        let entry = self.entry(escaped_key_prefix(key, true), key, value, 0);
+        let entry = self.new_entry_line(escaped_key_prefix(key, true), key, value, 0);
         self.lines.push(entry);
     }
 
     /// Builds an entry line. `raw` is the text before the value.
-    fn entry(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
+    fn new_entry_line(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
         let prefix_len = Some(raw.len());
         escape_into(&mut raw, value, true);
         raw.push_str(self.newline());
@@ -326,10 +327,10 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
             lines.push(Line::Other(raw));
             continue;
         }
-        let (key_len, value_at, separator) = split(&logical);
+        let (key_len, value_at, has_separator) = split_key_value(&logical);
         let key = unescape(&logical[..key_len], line)?;
         let value = unescape(&logical[value_at..], line)?;
-        let prefix_len = (separator && value_at <= first_line_len).then_some(indent + value_at);
+        let prefix_len = (has_separator && value_at <= first_line_len).then_some(indent + value_at);
         lines.push(Line::Entry {
             raw,
             prefix_len,
@@ -342,7 +343,7 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
 }
 
 /// Length of the key, start of the value, and whether `=` or `:` separates them.
-fn split(logical: &str) -> (usize, usize, bool) {
+fn split_key_value(logical: &str) -> (usize, usize, bool) {
     let mut escaped = false;
     let mut key_len = logical.len();
     for (at, c) in logical.char_indices() {
@@ -352,20 +353,20 @@ fn split(logical: &str) -> (usize, usize, bool) {
         }
         escaped = c == '\\' && !escaped;
     }
-    let mut separator = false;
+    let mut has_separator = false;
     let mut value_at = logical.len();
     for (at, c) in logical[key_len..].char_indices() {
         if is_blank(c) {
             continue;
         }
-        if !separator && (c == '=' || c == ':') {
-            separator = true;
+        if !has_separator && (c == '=' || c == ':') {
+            has_separator = true;
             continue;
         }
         value_at = key_len + at;
         break;
     }
-    (key_len, value_at, separator)
+    (key_len, value_at, has_separator)
 }
 
 fn unescape(text: &str, line: usize) -> Result<String, PropertiesError> {

@@ -22,7 +22,7 @@ struct Inner {
 }
 
 impl Shutdown {
-    /// No shutdown is requested yet.
+    /// Creates a handle on which no shutdown is requested yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -79,7 +79,7 @@ async fn next_signal(terminate: &mut Signal, interrupt: &mut Signal) -> (&'stati
     }
 }
 
-/// Result of a stage: nothing, or a `Result` whose error is reported.
+/// What a stage's future may return: `()`, or a `Result` whose error is reported.
 pub trait StageOutput {
     /// The text of the error, if the stage failed.
     fn failure(self) -> Option<String>;
@@ -111,7 +111,7 @@ pub enum StageEnd {
 /// Report of one stage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StageReport {
-    /// Its name.
+    /// The stage's name.
     pub name: &'static str,
     /// How it ended.
     pub end: StageEnd,
@@ -131,7 +131,7 @@ struct Stage<'a> {
 }
 
 impl<'a> Stages<'a> {
-    /// No stages yet.
+    /// Creates an empty list of stages.
     pub fn new() -> Self {
         Self::default()
     }

@@ -1,8 +1,9 @@
 //! Wrappers for Linux-only system calls, with portable fallbacks for other systems such as macOS. On Linux, a debug
 //! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
-//! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` use `F_FULLFSYNC`. `msync` would not, but
-//! where [`writes_in_place`] is false, the message store writes and syncs through file handles instead of mappings.
+//! fsync needs no wrapper: on macOS, `File::sync_data` and `File::sync_all` flush the drive's cache (`F_FULLFSYNC`).
+//! `msync` does not, but the message store never relies on it there: [`writes_in_place`] is false on macOS, so the
+//! store writes and syncs through file handles instead of mappings.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -56,7 +57,8 @@ pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
             len,
         ))
     });
-    // Only extend the file: on a copy-on-write file system, preallocated blocks do not help a later write.
+    // The fallback only extends the file. On a copy-on-write file system, such as macOS's APFS, preallocated blocks
+    // would not help a later write.
     let end = offset.saturating_add(len);
     if file.metadata()?.len() < end {
         file.set_len(end)?;
@@ -100,8 +102,8 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
     Err(ErrorKind::WouldBlock.into())
 }
 
-/// Reads from the disk itself, whatever the page cache has. Returns fewer bytes only at the end of the file. `None`: the system or
-/// the file system cannot do that. `F_NOCACHE` of macOS would not help, because it still serves the pages that are cached.
+/// Reads from the disk, bypassing the page cache. Returns fewer bytes only at the end of the file, and `None` if the
+/// system or file system does not support that. macOS does not: its `F_NOCACHE` still serves cached pages.
 pub(crate) fn read_uncached(
     file: &File,
     buffer: &mut [u8],
@@ -109,7 +111,8 @@ pub(crate) fn read_uncached(
 ) -> io::Result<Option<usize>> {
     on_linux!({
         use rustix::fs::{Mode, OFlags, open};
-        // The flag would apply to all users of this descriptor, so the file is opened again. That also works if it is deleted.
+        // Setting `O_DIRECT` on this descriptor would affect all its users, so reopen the file. Going through `/proc`
+        // works even if it is deleted.
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
         let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
         match open(path, flags, Mode::empty())

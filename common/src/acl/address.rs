@@ -1,9 +1,12 @@
 //! Parses and matches white lists of client IP addresses. A white-listed client needs no signature. All forms that the
 //! ACL file `plain_acl.yml` allows are supported (see `PlainPermissionManager` of RocketMQ 4.9.8).
 //!
-//! Two deliberate differences to 4.9.8. `::` stands for all missing zero groups also before a range or `*`; in 4.9.8
-//! it then stands for one group, so `2001:db8::1-5` does not match `2001:db8::3`. And the parts after the first `*`
-//! or range are checked; in 4.9.8 `10.0.*.5` admits all of `10.0.*.*` without a signature.
+//! An entry is an address, a comma-separated list, `10.0.0.{1,2}`, or a pattern in which a *part* (an IPv4 octet or an
+//! IPv6 group) is `*` or a range such as `1-20`. Two things deliberately differ from 4.9.8:
+//!
+//! - `::` always stands for all missing zero groups. In a pattern of 4.9.8 it stands for one group, so there
+//!   `2001:db8::1-5` does not match `2001:db8::3`.
+//! - The parts after the first `*` or range are checked too. In 4.9.8, `10.0.*.5` admits all of `10.0.*.*`.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -115,9 +118,9 @@ impl AddressList {
         } else if !entry.contains(['*', '-']) {
             self.exact.insert(parse_exact(entry)?);
         } else if entry.contains(':') {
-            self.v6.push(pattern_v6(entry)?);
+            self.v6.push(parse_v6_pattern(entry)?);
         } else {
-            self.v4.push(pattern_v4(entry)?);
+            self.v4.push(parse_v4_pattern(entry)?);
         }
         Some(())
     }
@@ -136,19 +139,19 @@ fn parse_exact(text: &str) -> Option<IpAddr> {
 }
 
 /// Any part but the first may be `*` or a range.
-fn pattern_v4(entry: &str) -> Option<Pattern<u8>> {
+fn parse_v4_pattern(entry: &str) -> Option<Pattern<u8>> {
     let parts: Vec<&str> = entry.split('.').collect();
     let first_is_wildcard = parts.first()?.contains(['*', '-']);
     if parts.len() != Ipv4Addr::UNSPECIFIED.octets().len() || first_is_wildcard {
         return None;
     }
     let octet = |text: &str| text.parse::<u8>().ok();
-    pattern(&parts, octet, (0, u8::MAX))
+    parse_pattern(&parts, octet, (0, u8::MAX))
 }
 
-/// As for IPv4, but only the last two parts may be `*` or a range. In a short address, the missing groups match any
-/// value.
-fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
+/// Only the last two parts may be `*` or a range, and never the first. If the entry has fewer than eight groups and no
+/// `::`, the missing groups at the end match any value.
+fn parse_v6_pattern(entry: &str) -> Option<Pattern<u16>> {
     const GROUPS: usize = 8;
     let parts: Vec<&str> = match entry.split_once("::") {
         None => entry.split(':').collect(),
@@ -176,22 +179,22 @@ fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
             .ok()
             .filter(|_| !text.starts_with('+'))
     };
-    pattern(&parts, group, (0, u16::MAX))
+    parse_pattern(&parts, group, (0, u16::MAX))
 }
 
-fn pattern<T: Copy + PartialOrd>(
+fn parse_pattern<T: Copy + PartialOrd>(
     parts: &[&str],
     parse_number: impl Fn(&str) -> Option<T>,
     full_range: (T, T),
 ) -> Option<Pattern<T>> {
     let ranges = parts
         .iter()
-        .map(|part| range(part, &parse_number, full_range));
+        .map(|part| parse_range(part, &parse_number, full_range));
     ranges.collect::<Option<_>>().map(Pattern)
 }
 
 /// `*`, `m-n` with m ≤ n, or one number.
-fn range<T: Copy + PartialOrd>(
+fn parse_range<T: Copy + PartialOrd>(
     part: &str,
     parse_number: impl Fn(&str) -> Option<T>,
     full_range: (T, T),

@@ -24,6 +24,7 @@ const MAX_IDENTICAL_LINES: u64 = 10;
 const MAX_LINES_PER_WINDOW: usize = 1_000;
 /// Longer names and field values are truncated in the log.
 const MAX_FIELD_CHARS: usize = 300;
+/// The same limit for reasons, results and descriptions.
 const MAX_TEXT_CHARS: usize = 4_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +54,7 @@ struct RefusalWindow {
     counts: BTreeMap<Refusal, u64>,
     logged_lines: usize,
     /// The number of refusals that were not logged because of `MAX_LINES_PER_WINDOW`.
-    beyond_limit: u64,
+    suppressed_count: u64,
 }
 
 impl Drop for RefusalWindow {
@@ -63,8 +64,8 @@ impl Drop for RefusalWindow {
                 refusal.write(Some(count - MAX_IDENTICAL_LINES));
             }
         }
-        if self.beyond_limit > 0 {
-            tracing::warn!(target: "audit", count = self.beyond_limit, "more refusals than the {MAX_LINES_PER_WINDOW} that are logged in {RATE_LIMIT_WINDOW:?}");
+        if self.suppressed_count > 0 {
+            tracing::warn!(target: "audit", count = self.suppressed_count, "more refusals than the {MAX_LINES_PER_WINDOW} that are logged in {RATE_LIMIT_WINDOW:?}");
         }
     }
 }
@@ -96,12 +97,12 @@ impl RefusalLog {
             started_at: Instant::now(),
             counts: BTreeMap::new(),
             logged_lines: 0,
-            beyond_limit: 0,
+            suppressed_count: 0,
         });
         let count = window.counts.get(&refusal).copied().unwrap_or(0);
         if count < MAX_IDENTICAL_LINES {
             if window.logged_lines == MAX_LINES_PER_WINDOW {
-                window.beyond_limit += 1;
+                window.suppressed_count += 1;
                 return;
             }
             window.logged_lines += 1;
@@ -110,6 +111,7 @@ impl RefusalLog {
         window.counts.insert(refusal, count + 1);
     }
 
+    /// Drops an expired window, which logs its summary lines.
     pub(super) fn end_window_if_due(&self) {
         self.0
             .lock()
@@ -124,6 +126,7 @@ pub struct AuditedChange {
     is_signed: bool,
     from: String,
     request: String,
+    /// Describes the change: the request's fields as `name=value`, and texts about its body.
     what: Vec<String>,
     result: String,
 }

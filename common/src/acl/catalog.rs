@@ -15,8 +15,8 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use super::file::Secret;
 use super::users::{User, UserError, Users};
 
-/// The maximum size of a user's catalog entry after a change that grants rights. It leaves room to disable the user or
-/// to add a Deny rule.
+/// The maximum size of a user's catalog entry after a change that grants rights. It is below the hard limit, so that a
+/// later change can always disable the user or add a Deny rule.
 const MAX_ENTRY_BYTES_AFTER_GRANT: usize = MAX_COMMAND_BYTES - (4 << 10);
 
 /// The users of a catalog.
@@ -30,7 +30,8 @@ pub struct CatalogUsers {
 impl CatalogUsers {
     /// The revision of the last change of users. `None`: the catalog has never had a user.
     pub fn last_change(catalog: &Content) -> Option<i64> {
-        // A deleted user leaves no entry, so each deletion increments the counter entry `UserDeletions` instead.
+        // A deleted user leaves no entry with a revision, so each deletion also updates the counter entry
+        // `UserDeletions`.
         let entries = catalog
             .of_kind(Kind::User)
             .chain(catalog.of_kind(Kind::UserDeletions));
@@ -115,6 +116,7 @@ impl User {
 
     /// A disabled placeholder for a user whose entry cannot be decoded. Its password is a hash of the entry.
     fn locked_out(entry: &Entry) -> Self {
+        // `prove` is an HMAC. With an empty key it serves as a plain hash.
         let hash = SigningKey::new("").prove(entry.value.0.as_bytes());
         Self {
             password: Secret(format!("{hash:x?}")),
@@ -129,6 +131,7 @@ impl User {
             is_disabled: !self.is_enabled,
             is_super: self.is_super,
             password: Opaque(self.password.0.clone()),
+            // The empty resource filter selects all of the user's policy entries.
             policies: self.acl(name, "").unwrap_or_default().policies,
             ..UserEntry::default()
         }
@@ -170,8 +173,9 @@ impl Users {
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// Copies the passwords that an operator has edited in the local `users.json`, whose content is `file`. Skips users
-    /// that the catalog has changed since the file was written, because the file may hold their old password.
+    /// Copies into `self` the passwords that an operator has edited in the broker's local `users.json`, whose users are
+    /// `file`. Skips users that the catalog has changed since the file was written, because the file may hold their old
+    /// password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
         // There is nothing to copy unless the file was written from this catalog and edited afterwards.
         let Some(file_revision) = file
@@ -204,7 +208,8 @@ impl Users {
         catalog: &Content,
         edits: &mut Edits,
     ) -> Result<(), UserError> {
-        // A change that only revokes rights is urgent, and may use the full size of an entry.
+        // A change that only revokes rights must not fail for lack of space. It is marked urgent, which lets it use the
+        // catalog's reserved space, and it may use the full size of an entry.
         edits.is_urgent = self.grant_no_more_than(before);
         let limit = if edits.is_urgent {
             MAX_COMMAND_BYTES

@@ -1,7 +1,11 @@
 //! Authenticates and authorizes requests: who is the sender, and does that account have the required rights?
 //!
-//! An account is either a "plain" account of `plain_acl.yml` or a user of ACL 2.0. A request arrives directly, from a
-//! proxy on behalf of a gRPC SDK client, or from a gateway that relays the requests of a remoting client.
+//! An account is either a *plain* account of `plain_acl.yml` (RocketMQ 4), which has PUB and SUB permissions, or
+//! a *user* of ACL 2.0, which has policies. What a request requires is stated as a `Right`, which covers both kinds, or
+//! as a `Need`, which names only a plain permission.
+//!
+//! A request arrives directly, from a *proxy* on behalf of a gRPC SDK client, or from a *gateway* that relays the
+//! connection of a client of RocketMQ's remoting protocol.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -68,7 +72,8 @@ impl RequestOrigin {
     }
 }
 
-/// The sender of a request. It can be checked again when the rules have changed.
+/// The identified sender of a request. It can be kept, so that its rights can be checked again after the rules have
+/// changed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Caller {
     name: Arc<str>,
@@ -130,7 +135,7 @@ enum CheckFailure<'a> {
 
 impl CheckFailure<'_> {
     /// The error for a plain account, worded as in RocketMQ 4.9.8.
-    fn to_error(self, name: &str, code: i32) -> AclError {
+    fn to_plain_error(self, name: &str, code: i32) -> AclError {
         let access_key = truncate_name(name);
         match self {
             Self::NoAccessKey => AclError::NoAccessKey,
@@ -151,7 +156,7 @@ impl CheckFailure<'_> {
     }
 
     /// The error text for a user of ACL 2.0.
-    fn to_reason(self, name: &str, code: i32) -> String {
+    fn to_user_error_text(self, name: &str, code: i32) -> String {
         match self {
             Self::Disabled => format!("User:{name} is disabled"),
             Self::NeedsAdmin => {
@@ -165,7 +170,7 @@ impl CheckFailure<'_> {
                     actions.join(" or ")
                 )
             }
-            _ => self.to_error(name, code).to_string(),
+            _ => self.to_plain_error(name, code).to_string(),
         }
     }
 }
@@ -341,7 +346,7 @@ impl AccessControl {
         self.evaluate_caller(&rules, caller, rights)
             .map(drop)
             .map_err(|failure| {
-                let denied = self.denied(&caller.name, caller.origin.code, failure);
+                let denied = self.build_denial(&caller.name, caller.origin.code, failure);
                 self.refusals
                     .log_request(&caller.name, caller.origin, &denied.reason);
                 denied
@@ -395,7 +400,8 @@ impl AccessControl {
     /// Checks a request against its needs and [`AclSettings::admin_codes`](super::AclSettings::admin_codes).
     ///
     /// # Errors
-    /// [`AclError`], in the order of `PlainPermissionManager`. The audit log gets a line.
+    /// The first [`AclError`], checking in the same order as RocketMQ's `PlainPermissionManager`. The audit log gets a
+    /// line.
     pub fn check<'f, 'n, F, I>(
         &self,
         request: &Request<'_, F>,
@@ -411,7 +417,7 @@ impl AccessControl {
     /// Checks a request that a proxy makes for an SDK client. White lists do not count, because the connection is the proxy's.
     ///
     /// # Errors
-    /// [`AclError`], in the order of `PlainPermissionManager`.
+    /// The first [`AclError`], checking in the same order as RocketMQ's `PlainPermissionManager`.
     pub fn check_sdk<'n>(
         &self,
         caller: &SdkCaller<'_>,
@@ -428,7 +434,7 @@ impl AccessControl {
             is_signed,
             needs.into_iter().map(right_of),
         )
-        .map_err(|failure| failure.to_error(name, origin.code))
+        .map_err(|failure| failure.to_plain_error(name, origin.code))
     }
 
     fn evaluate_caller<'a, 'n: 'a>(
@@ -455,7 +461,8 @@ impl AccessControl {
         if is_direct && rules.white_list.matches(origin.peer) {
             return Ok(Pass::GlobalWhiteList);
         }
-        // A missing or disabled account is not an error yet, because an exempt request may pass without an account.
+        // A missing or disabled account fails only where `account?` is used below, because the configuration may exempt
+        // the request from those checks.
         let account = match rules.accounts.get(name) {
             Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
@@ -465,8 +472,8 @@ impl AccessControl {
             None if name.trim().is_empty() => Err(CheckFailure::NoAccessKey),
             None => Err(CheckFailure::UnknownAccount),
         };
-        // Authenticate, unless the configuration exempts this request code. An exempt request is treated as correctly
-        // signed.
+        // If the configuration exempts this request code from authentication, treat the request as correctly signed.
+        // Otherwise verify its signature.
         let settings = &self.user_settings;
         if settings
             .without_authentication
@@ -478,7 +485,7 @@ impl AccessControl {
         } else if !is_signed(account?) {
             return Err(CheckFailure::WrongSignature);
         }
-        // Authorize, unless the configuration exempts this request code.
+        // The configuration exempts this request code from authorization.
         if settings
             .without_authorization
             .contains(origin.code, is_from_sdk)
@@ -489,7 +496,8 @@ impl AccessControl {
         for right in rights {
             let rule = self.deciding_rule(account?, right, &addresses);
             if rule.allows()
-                || right.plain == PlainRequirement::Admin && self.is_granted(origin.code, name)
+                || right.plain == PlainRequirement::Admin
+                    && self.is_admin_code_granted(origin.code, name)
             {
                 continue;
             }
@@ -546,9 +554,9 @@ impl AccessControl {
             DecidingRule::Policies(query, found)
         };
         let rule = rule_for(actions);
-        // Any one of `actions` is enough, but the lookup above stops at a Deny for any of them. For a user's route
-        // query or offset commit, retry with Pub and Sub separately: these requests are parts of sending and consuming,
-        // so a Deny of another action must not block them.
+        // A right may list several actions, of which any one suffices. But the lookup above refuses if it meets a Deny
+        // for any of them. A user who is denied only Pub could then not query the route that consuming needs. So for a
+        // user's route query or offset commit, try Pub and Sub separately.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {
@@ -574,7 +582,7 @@ impl AccessControl {
     }
 
     /// Whether the configuration lets the account `name` use this admin-only request code.
-    fn is_granted(&self, code: i32, name: &str) -> bool {
+    fn is_admin_code_granted(&self, code: i32, name: &str) -> bool {
         self.grants
             .iter()
             .any(|(granted, account)| *granted == code && account == name)
@@ -594,12 +602,12 @@ impl AccessControl {
     }
 
     #[cold]
-    fn denied(&self, name: &str, request_code: i32, failure: CheckFailure<'_>) -> Denied {
+    fn build_denial(&self, name: &str, request_code: i32, failure: CheckFailure<'_>) -> Denied {
         let code = self.refusal_code(name);
         let reason = if code == AclError::CODE {
-            failure.to_error(name, request_code).to_string()
+            failure.to_plain_error(name, request_code).to_string()
         } else {
-            failure.to_reason(name, request_code)
+            failure.to_user_error_text(name, request_code)
         };
         Denied { code, reason }
     }
@@ -661,7 +669,7 @@ impl ViaGateway for AccessControl {
         let passed = self.evaluate(&rules, origin, name, is_signed, rights);
         passed
             .map(drop)
-            .map_err(|failure| self.denied(name, request.code, failure))
+            .map_err(|failure| self.build_denial(name, request.code, failure))
     }
 
     fn identify_via<'f, F, I>(
@@ -699,7 +707,7 @@ impl ViaGateway for AccessControl {
             .into_iter()
             .chain(needs.into_iter().map(right_of));
         self.evaluate(&self.rules.load(), origin, name, is_signed, rights)
-            .map_err(|failure| failure.to_error(name, request.code))
+            .map_err(|failure| failure.to_plain_error(name, request.code))
             .inspect_err(|error| self.refusals.log_request(name, origin, &error.to_string()))
     }
 

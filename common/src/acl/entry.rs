@@ -42,6 +42,7 @@ pub(super) enum Decision {
 pub(super) struct Entry {
     pub(super) pattern: ResourcePattern,
     pub(super) actions: Actions,
+    /// The client addresses to which the entry applies. Empty means all.
     pub(super) networks: Vec<Network>,
     pub(super) decision: Decision,
 }
@@ -210,8 +211,8 @@ impl Entry {
         info
     }
 
-    /// Whether this entry applies to a client whose real address is one of `addresses`. To fail closed, an Allow must
-    /// cover all of them, and a Deny only one.
+    /// Whether this entry applies to a client. `addresses` has several candidates if the client's real address is
+    /// uncertain. To fail closed, an Allow must cover all of them, while a Deny needs to cover only one.
     pub(super) fn applies_to(&self, addresses: &[IpAddr]) -> bool {
         if self.networks.is_empty() {
             return true;

@@ -1,6 +1,6 @@
-//! Reads one `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8), and changes accounts and white list in it.
-//! Unknown fields stay in the file. Comments do not, because the YAML writer drops them; the old content is kept as
-//! `.bak`.
+//! Reads and edits one access control file, `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8): its accounts
+//! and its white list of client addresses. Edits preserve unknown fields but lose comments, because the YAML writer
+//! drops them; the old content is kept as `.bak`.
 
 use std::fmt;
 
@@ -143,32 +143,35 @@ pub(super) struct EditableAclFile {
 
 impl EditableAclFile {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = RawAclFile::parse(bytes)?.unwrap_or_default();
+        let raw_file = RawAclFile::parse(bytes)?.unwrap_or_default();
         let root = serde_yaml_ng::from_slice::<Option<Mapping>>(bytes)
             .map_err(|error| error.to_string())?;
         let mut document = Self {
             root: root.unwrap_or_default(),
-            version: text.data_version(),
+            version: raw_file.data_version(),
         };
         // YAML reads a secret of digits as a number. Restore the text as it was written.
-        for (account, text) in document
-            .accounts()
+        for (account, raw_account) in document
+            .accounts_or_insert()
             .into_iter()
             .flatten()
-            .zip(text.accounts())
+            .zip(raw_file.accounts())
         {
             let Value::Mapping(account) = account else {
                 continue;
             };
-            let secret = text.secret_key.as_ref().map(|secret| &secret.0);
-            for (name, value) in [(ACCESS_KEY, text.access_key.as_ref()), (SECRET_KEY, secret)] {
+            let secret = raw_account.secret_key.as_ref().map(|secret| &secret.0);
+            for (name, value) in [
+                (ACCESS_KEY, raw_account.access_key.as_ref()),
+                (SECRET_KEY, secret),
+            ] {
                 if let Some(value) = value {
                     put(account, name, value.as_str());
                 }
             }
             // Store `admin` as a boolean. The YAML writer would quote a word such as `yes`, and RocketMQ does not
             // accept `"yes"`.
-            if let (Some(_), Some(admin)) = (&text.admin, text.is_admin()) {
+            if let (Some(_), Some(admin)) = (&raw_account.admin, raw_account.is_admin()) {
                 put(account, ADMIN, admin);
             }
         }
@@ -177,12 +180,12 @@ impl EditableAclFile {
 
     /// Changes or adds an account.
     pub(super) fn put_account(&mut self, update: &AccountUpdate) {
-        let Some(accounts) = self.accounts() else {
+        let Some(accounts) = self.accounts_or_insert() else {
             return;
         };
         let index = match accounts
             .iter()
-            .position(|account| has_key(account, &update.access_key))
+            .position(|account| has_access_key(account, &update.access_key))
         {
             Some(index) => index,
             None => {
@@ -219,8 +222,8 @@ impl EditableAclFile {
 
     /// Removes an account.
     pub(super) fn remove_account(&mut self, access_key: &str) {
-        if let Some(accounts) = self.accounts() {
-            accounts.retain(|account| !has_key(account, access_key));
+        if let Some(accounts) = self.accounts_or_insert() {
+            accounts.retain(|account| !has_access_key(account, access_key));
         }
     }
 
@@ -248,7 +251,7 @@ impl EditableAclFile {
     }
 
     /// The list of accounts. Adds an empty one if there is none.
-    fn accounts(&mut self) -> Option<&mut Vec<Value>> {
+    fn accounts_or_insert(&mut self) -> Option<&mut Vec<Value>> {
         let entry = self.root.entry(ACCOUNTS.into()).or_insert(Value::Null);
         if !entry.is_sequence() {
             *entry = Value::Sequence(Vec::new());
@@ -257,7 +260,7 @@ impl EditableAclFile {
     }
 }
 
-fn has_key(account: &Value, access_key: &str) -> bool {
+fn has_access_key(account: &Value, access_key: &str) -> bool {
     account.get(ACCESS_KEY).and_then(Value::as_str) == Some(access_key)
 }
 

@@ -31,10 +31,10 @@ pub enum AclFileError {
     /// A file could not be written.
     #[error(transparent)]
     NotWritten(#[from] AtomicFileError),
-    /// A file is not YAML of the right form, or an account in it is wrong.
+    /// A file is not YAML of the expected form, or has an invalid account.
     #[error("{0}")]
     Wrong(String),
-    /// A change is wrong, or would make the rules wrong.
+    /// A requested change is invalid, or would make the rules invalid.
     #[error("{0}")]
     Refused(String),
     /// There is no such account.
@@ -50,7 +50,8 @@ pub enum AclFileError {
 pub struct FileVersion {
     /// The file.
     pub path: PathBuf,
-    /// Its data version. If no request has changed the file: the time when it was read, and 0.
+    /// The file's data version. If no admin request has changed the file, the timestamp is when it was read, and the
+    /// counter is 0.
     pub version: DataVersion,
 }
 
@@ -90,8 +91,9 @@ struct LoadedFile {
 pub(super) struct FileStamp {
     inode: u64,
     size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
+    /// This and `ctime` are `(seconds, nanoseconds)`.
+    mtime: (i64, i64),
+    ctime: (i64, i64),
 }
 
 impl FileStamp {
@@ -100,8 +102,8 @@ impl FileStamp {
         Ok(Self {
             inode: meta.ino(),
             size: meta.size(),
-            modified: (meta.mtime(), meta.mtime_nsec()),
-            changed: (meta.ctime(), meta.ctime_nsec()),
+            mtime: (meta.mtime(), meta.mtime_nsec()),
+            ctime: (meta.ctime(), meta.ctime_nsec()),
         })
     }
 }
@@ -221,7 +223,7 @@ impl AccountFiles {
                     Some(rules),
                 )
             }
-            // Each file is correct by itself and files cannot contradict each other, so this does not happen.
+            // Not expected: each file was validated by itself, and valid files cannot conflict.
             Err(error) => {
                 let path = self.default_file.clone();
                 self.record_error(&path, None, error);
@@ -273,7 +275,7 @@ impl AccountFiles {
             return Err(refused("a new account needs a secretKey".into()));
         }
         let index = index.or_else(|| self.index_of(&self.default_file));
-        self.change(index, |document| document.put_account(update))
+        self.edit_file(index, |document| document.put_account(update))
     }
 
     /// Removes the account from every file. The first file's entry shadows the others, so it is removed last: otherwise
@@ -283,9 +285,9 @@ impl AccountFiles {
         let first = (!indexes.is_empty()).then(|| indexes.remove(0));
         let first = first.ok_or_else(|| AclFileError::NoAccount(access_key.to_owned()))?;
         for index in indexes.into_iter().rev() {
-            self.change(Some(index), |document| document.remove_account(access_key))?;
+            self.edit_file(Some(index), |document| document.remove_account(access_key))?;
         }
-        self.change(Some(first), |document| document.remove_account(access_key))
+        self.edit_file(Some(first), |document| document.remove_account(access_key))
     }
 
     pub(super) fn update_white_list(
@@ -302,7 +304,7 @@ impl AccountFiles {
             Some(path) => PathBuf::from(path),
         };
         let index = self.index_of(&path).ok_or(AclFileError::NoFile(path))?;
-        self.change(Some(index), |document| document.set_white_list(addresses))
+        self.edit_file(Some(index), |document| document.set_white_list(addresses))
     }
 
     pub(super) fn versions(&self) -> Vec<FileVersion> {
@@ -323,10 +325,10 @@ impl AccountFiles {
     }
 
     /// Edits the file at `index` in `loaded`, and returns the new rules. Writes nothing if the result would be invalid.
-    fn change(
+    fn edit_file(
         &mut self,
         index: Option<usize>,
-        change: impl FnOnce(&mut EditableAclFile),
+        edit: impl FnOnce(&mut EditableAclFile),
     ) -> Result<Rules, AclFileError> {
         let missing = || AclFileError::NoFile(self.default_file.clone());
         let mut updated_files = self.loaded.clone();
@@ -335,7 +337,7 @@ impl AccountFiles {
             .ok_or_else(missing)?;
         let mut document =
             EditableAclFile::parse(&loaded.content).map_err(AclFileError::Refused)?;
-        change(&mut document);
+        edit(&mut document);
         loaded.content = document
             .into_bytes(self.clock.now_ms())
             .map_err(AclFileError::Refused)?;

@@ -55,8 +55,9 @@ pub fn create_initial_users(
     let mut users = Users::clone(&before);
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
-        // A file written by an earlier release does not record that the first administrator was deleted. If an enabled
-        // administrator exists, do not create the first one again.
+        // If an enabled administrator exists besides the broker's own user, do not create the first administrator. It
+        // may have been deleted on purpose under an earlier release, which did not record the names that it had
+        // created.
         let has_other_admin = users
             .by_name
             .iter()
@@ -125,6 +126,7 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
         );
     }
     for (name, account) in &rules.accounts {
+        // `plain` has the account's permissions from `plain_acl.yml`.
         let Some(permissions) = &account.plain else {
             continue;
         };

@@ -1,5 +1,7 @@
-//! The access levels that a request can require on a topic, a group or the cluster. Each level maps to actions for a
-//! user of ACL 2.0, and to a permission for a "plain" account of `plain_acl.yml`.
+//! The access levels that a request can require on a topic, a group or the cluster.
+//!
+//! RocketMQ has two access control systems, and each level maps to both: to *actions* that a user's policies must allow
+//! (ACL 2.0), and to a *permission* of a "plain" account in the older `plain_acl.yml`.
 
 use minimq_protocol::name;
 
@@ -71,7 +73,7 @@ impl AccessLevel {
         }
     }
 
-    /// The right to this level on a topic. An internal topic always needs an admin.
+    /// The right needed for this access to a topic. An internal topic always needs an admin.
     #[must_use]
     #[inline]
     pub fn on_topic(self, topic: &str) -> Right<'_> {
@@ -86,7 +88,8 @@ impl AccessLevel {
         }
     }
 
-    /// The right to this level on a consumer group. PUB has no meaning for groups, so plain accounts need SUB instead.
+    /// The right needed for this access to a consumer group. PUB has no meaning for groups, so a plain account needs
+    /// SUB for every non-admin level.
     #[must_use]
     pub const fn on_group(self, group: &str) -> Right<'_> {
         let plain = match self.plain() {
@@ -100,13 +103,13 @@ impl AccessLevel {
         }
     }
 
-    /// The rights to this level on a topic and on a group.
+    /// The rights needed for this access to both a topic and a group.
     #[must_use]
     pub fn on_both<'a>(self, group: &'a str, topic: &'a str) -> [Right<'a>; 2] {
         [self.on_topic(topic), self.on_group(group)]
     }
 
-    /// The right to this level on the cluster.
+    /// The right needed for this access to the cluster.
     #[must_use]
     pub const fn on_cluster(self) -> Right<'static> {
         Right {
@@ -125,7 +128,7 @@ pub(super) fn is_internal_topic(topic: &str) -> bool {
     name::is_send_forbidden(topic) && topic != name::SELF_TEST_TOPIC
 }
 
-/// Whether a topic has the retries or dead letters of a group, which come from other topics.
+/// Whether `topic` is a group's retry or dead-letter topic. Its messages originally belong to other topics.
 #[must_use]
 pub fn is_retry_or_dlq_topic(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX)

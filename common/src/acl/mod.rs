@@ -9,9 +9,12 @@
 //! * The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to
 //!   3008).
 //!
-//! Deliberate differences to 4.9.8: all requests that send need PUB, retry and dead-letter topics belong to their
-//! group, changes of accounts need an admin account, changes by request take effect at once, and `::` in a white-list
-//! entry is expanded before its range.
+//! Deliberate differences from RocketMQ 4.9.8:
+//!
+//! * Every request that sends a message needs the publish permission (PUB).
+//! * Retry and dead-letter topics are governed by the permissions on their consumer group.
+//! * Changing accounts needs an admin account, and takes effect at once.
+//! * In an IPv6 white-list entry, `::` is expanded before an address range is interpreted.
 //!
 //! Signatures themselves are computed in `minimq_protocol::acl_signature`.
 
@@ -86,7 +89,7 @@ pub struct AclSettings {
     pub default_file: PathBuf,
     /// A folder. All its `.yml` and `.yaml` files, at any depth, are read too.
     pub folder: Option<PathBuf>,
-    /// Request codes that need an admin account, as [`BROKER_ADMIN_CODES`].
+    /// Request codes that need an admin account, such as [`BROKER_ADMIN_CODES`].
     pub admin_codes: Vec<i32>,
     /// Pairs of an admin request code and a non-admin account that may use it. This lets a filter server register
     /// (code 301) without an admin account.
@@ -98,7 +101,7 @@ pub struct AclSettings {
 pub struct Request<'a, F> {
     /// Request code.
     pub code: i32,
-    /// Returns all ext fields in the order of the frame. Called once or twice.
+    /// A closure that returns the request's header fields (`extFields`) in wire order. Called once or twice.
     pub fields: F,
     /// The body's bytes.
     pub body: &'a [u8],
@@ -180,16 +183,16 @@ pub struct AccessControl {
 struct RuleSources {
     account_files: Option<AccountFiles>,
     /// The compiled rules of `account_files` alone, without users.
-    accounts: Rules,
+    plain_rules: Rules,
     user_file: Option<UserFile>,
-    /// Users that no request to this server can change: the service accounts of a `minimq node`, or, on a name server,
-    /// the administrators in its cluster catalogs.
+    /// Users that no request to this server can change: the accounts with which the servers of a `minimq node` cluster
+    /// call each other or, on a name server, the administrators in the cluster-wide settings that it stores.
     fixed_users: Users,
 }
 
 impl RuleSources {
     fn rules(&self) -> Rules {
-        let mut rules = self.accounts.clone();
+        let mut rules = self.plain_rules.clone();
         if let Some(file) = &self.user_file {
             rules.add_users(&file.users);
         }
@@ -219,7 +222,8 @@ impl AccessControl {
         Self::read_kinds(settings, true, None, clock)
     }
 
-    /// As [`AccessControl::open`], with the accounts of `plain_acl.yml`, with users, or with both.
+    /// As [`AccessControl::open`], but chooses the kinds of accounts: `has_accounts` enables those of `plain_acl.yml`,
+    /// and `users` those of ACL 2.0.
     ///
     /// # Errors
     /// The first error in any file.
@@ -250,7 +254,7 @@ impl AccessControl {
             let (files, accounts) =
                 AccountFiles::open(settings.default_file, settings.folder, clock)?;
             sources.account_files = Some(files);
-            sources.accounts = accounts;
+            sources.plain_rules = accounts;
         }
         if let Some(users) = &users {
             sources.user_file = Some(UserFile::open(&users.file)?);
@@ -295,7 +299,7 @@ impl AccessControl {
     })
     }
 
-    /// Activates these users, replacing those of an earlier call. Each overrides an account with the same name.
+    /// Replaces the users that no request can change. Each overrides an account with the same name.
     #[doc(hidden)]
     pub fn set_fixed_users(&self, users: Users) {
         let mut sources = self.sources.lock();
@@ -317,7 +321,7 @@ impl AccessControl {
         self.user_file_error.lock().clone()
     }
 
-    /// Whether `proof` shows that its sender knows the secret of an account that may do everything.
+    /// Whether `access_key` is an enabled admin account, and `proof` is the HMAC of `content` under its secret.
     #[must_use]
     pub fn is_proved_admin(&self, access_key: &str, content: &[u8], proof: &Proof) -> bool {
         let rules = self.rules.load();
@@ -347,8 +351,9 @@ impl AccessControl {
     }
 
     /// Checks the files once and applies changes. If a file is broken or empty, its old rules stay in force, and the
-    /// reason is logged once for each content.
+    /// reason is logged once until the file changes again.
     pub fn poll(&self) -> Poll {
+        // Logging of refusals is rate-limited by time window; this periodic call also ends that window.
         self.refusals.end_window_if_due();
         self.reload(&mut self.sources.lock())
     }
@@ -366,7 +371,7 @@ impl AccessControl {
         let has_changed = accounts.is_some() || users_poll == Poll::Reloaded;
         if let Some(accounts) = accounts {
             audit::log_local_change("read the changed files of accounts");
-            sources.accounts = accounts;
+            sources.plain_rules = accounts;
         }
         if has_changed {
             self.activate_rules(sources);
@@ -495,7 +500,7 @@ impl AccessControl {
     /// Whether `plain_acl.yml` is enabled and has this account, even if a user with the same name overrides it.
     #[must_use]
     pub fn has_plain_account(&self, name: &str) -> bool {
-        self.sources.lock().accounts.accounts.contains_key(name)
+        self.sources.lock().plain_rules.accounts.contains_key(name)
     }
 
     /// Changes users or policies. Writes the file, and takes effect at once.
@@ -544,7 +549,7 @@ impl AccessControl {
                 "no change while the files are not in order: {fault}"
             )));
         }
-        sources.accounts = change(files)?;
+        sources.plain_rules = change(files)?;
         self.activate_rules(&sources);
         Ok(())
     }

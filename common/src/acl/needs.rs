@@ -1,5 +1,11 @@
 //! The table of the access rights that each request code requires on brokers and filter servers.
 //! `docs/reference/rights.md` shows the same table.
+//!
+//! - A `Requirement` is an item of the table: where a request names a resource, and the access level required on it.
+//!   Most names are in *ext fields*, the key-value pairs of a request's header.
+//! - A `Right` is a requirement resolved for one request: a level on a specific topic, group or the cluster.
+//! - A `Need` is a right in the terms of RocketMQ's older "plain" ACL file, `plain_acl.yml`: a permission such as PUB
+//!   or SUB.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;
@@ -71,11 +77,13 @@ pub enum Requirement {
     Cluster(AccessLevel),
     /// Each topic and group in the body.
     Body(AccessLevel),
-    /// The real topic of each message. The broker checks that when it has read the message.
+    /// The original topic of each message, even if it is stored in a retry or other internal topic. The broker checks
+    /// this after reading the message.
     Message(AccessLevel),
     /// The topic and group of each entry of the answer. The handler omits the entries that the caller may not see.
     Entries(AccessLevel),
-    /// The cluster, to see the clients or quotas of other accounts. The handler leaves them out otherwise.
+    /// A level on the cluster that is needed to see other accounts' clients or quotas. Without it, the handler omits
+    /// them.
     OtherAccounts(AccessLevel),
 }
 
@@ -90,7 +98,8 @@ pub struct RequirementRow {
     pub requirements: &'static [Requirement],
 }
 
-/// Every code that a broker or filter server serves. It is searched from the top, so sends come first.
+/// The requirements of every request code that a broker or filter server serves. Lookup is linear, so the most frequent
+/// requests, the sends, come first.
 pub const REQUIRED_RIGHTS: &[RequirementRow] = {
     use AccessLevel::*;
     use Requirement::*;
@@ -453,9 +462,11 @@ pub fn rights_in_fields<'a>(
 
 /// The right needed on the topic or group that a field names, or `None` if no right is needed.
 ///
-/// Tools leave a field blank or out to mean all topics or groups. A change of all needs an admin. Describing all needs
-/// no right, because the answer shows only what the caller may see. Any other missing field needs no right either,
-/// because the handler refuses the request or does without the field.
+/// Tools omit a field, or leave it blank, to mean "all topics" or "all groups":
+///
+/// - Changing all of them needs an admin.
+/// - Describing all of them needs no right, because the answer shows only what the caller may see.
+/// - At other levels, a missing field needs no right: the handler either refuses the request or does not use the field.
 fn right_for_field<'a>(
     value: Option<&'a str>,
     level: AccessLevel,
@@ -488,9 +499,10 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
         };
         let permission = match right.plain {
             PlainRequirement::Permission(permission) => permission,
-            // The check of the request code already requires an admin.
+            // Codes in this list are checked for an admin account separately.
             PlainRequirement::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
-            // An internal topic. Only an admin account without `topicPerms` and `groupPerms` meets this need.
+            // The request names an internal topic. Requiring `DENY` excludes everyone except an admin account without
+            // `topicPerms` and `groupPerms`.
             PlainRequirement::Admin => Permission::DENY,
         };
         Some(Need {
@@ -502,6 +514,8 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
 }
 
 /// The broker request codes that need an admin account, because they change shared state or expose all clients'
-/// messages. RocketMQ 4.9.8 protects only 17, 25, 200, 207 and 215. It leaves the ACL requests (50 to 53) open, so any
-/// account can make itself admin.
+/// messages.
+///
+/// This is stricter than RocketMQ 4.9.8, which protects only changes of topics, groups and the broker's settings (17,
+/// 25, 200, 207 and 215). There, any account can make itself admin with the ACL requests (50 to 53).
 pub const BROKER_ADMIN_CODES: &[i32] = &Trait::Admin.codes::<{ Trait::Admin.count() }>();

@@ -1,5 +1,8 @@
 //! Translates the permissions of an account in `plain_acl.yml` (RocketMQ 4's ACL file) into equivalent ACL 2.0
 //! policies, so that one evaluator serves both kinds of accounts.
+//!
+//! An ACL 2.0 user has two policies, each a list of Allow and Deny entries. The `custom` policy is evaluated first, and
+//! the `default` policy decides what it leaves open.
 
 use std::collections::BTreeMap;
 
@@ -23,18 +26,19 @@ impl PlainPermissions {
         !self.topics.is_empty() || !self.groups.is_empty()
     }
 
-    pub(super) fn policies(&self) -> Policies {
+    pub(super) fn to_policies(&self) -> Policies {
         let mut custom = Vec::new();
         let mut defaults = Vec::new();
         for (kind, default, listed) in [
             (ResourceKind::Topic, self.default_topic, &self.topics),
             (ResourceKind::Group, self.default_group, &self.groups),
         ] {
-            defaults.push(entry(ResourcePattern::all(Some(kind)), default));
+            defaults.push(policy_entry(ResourcePattern::all(Some(kind)), default));
             for (name, &permission) in listed {
-                custom.push(entry(ResourcePattern::named(kind, name), permission));
-                // In `plain_acl.yml`, a listed name gets only its listed permission. In a policy, other actions fall
-                // through to the default entry or to the owning group, so a Deny must stop them.
+                custom.push(policy_entry(ResourcePattern::named(kind, name), permission));
+                // In `plain_acl.yml`, a listed name gets only its listed permission. In ACL 2.0, an action that the
+                // entry does not mention falls through: to the default entry or, for a retry or dead-letter topic, to
+                // the rights on its group. If that could grant more, add a Deny to the default policy.
                 let is_retry_or_dlq = kind == ResourceKind::Topic && owning_group(name).is_some();
                 let would_gain = |action| {
                     !permission.allows(action) && (is_retry_or_dlq || default.allows(action))
@@ -42,7 +46,10 @@ impl PlainPermissions {
                 if permission != Permission::DENY
                     && (would_gain(Permission::PUB) || would_gain(Permission::SUB))
                 {
-                    defaults.push(entry(ResourcePattern::named(kind, name), Permission::DENY));
+                    defaults.push(policy_entry(
+                        ResourcePattern::named(kind, name),
+                        Permission::DENY,
+                    ));
                 }
             }
         }
@@ -64,7 +71,8 @@ impl PlainPermissions {
 
     /// The policies that this account gets when it is migrated to an ACL 2.0 user.
     pub(super) fn migrated_policies(&self) -> Policies {
-        // In `plain_acl.yml`, a name such as `a*` matches nothing. Stored in a policy it would be a prefix, so drop it.
+        // Drop invalid names. In `plain_acl.yml`, a name such as `a*` matches nothing, but in a saved policy it would
+        // become a prefix pattern.
         let mut valid = self.clone();
         valid
             .topics
@@ -72,10 +80,10 @@ impl PlainPermissions {
         valid
             .groups
             .retain(|name, _| is_valid_resource_name(ResourceKind::Group, name));
-        let mut policies = valid.policies();
+        let mut policies = valid.to_policies();
         // Every plain account may send message traces, but an ACL 2.0 user needs an entry for that.
         if !self.default_topic.allows(Permission::PUB) && !self.topics.contains_key(TRACE_TOPIC) {
-            let traces = entry(
+            let traces = policy_entry(
                 ResourcePattern::named(ResourceKind::Topic, TRACE_TOPIC),
                 Permission::PUB,
             );
@@ -85,7 +93,7 @@ impl PlainPermissions {
     }
 }
 
-fn entry(pattern: ResourcePattern, permission: Permission) -> Entry {
+fn policy_entry(pattern: ResourcePattern, permission: Permission) -> Entry {
     if permission == Permission::DENY {
         Entry::new(Decision::Deny, Actions::ALL, pattern)
     } else {

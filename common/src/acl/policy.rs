@@ -38,14 +38,14 @@ pub(super) fn owning_group(topic: &str) -> Option<&str> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Policy {
     /// The entries for exact names, sorted by resource type and name.
-    named: Vec<Entry>,
+    exact: Vec<Entry>,
     /// The entries for name prefixes, longest prefix first.
     prefixed: Vec<Entry>,
 }
 
 impl Policy {
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.named.iter().chain(&self.prefixed)
+        self.exact.iter().chain(&self.prefixed)
     }
 
     /// Adds entries. They replace the earlier ones for the same resources.
@@ -57,15 +57,16 @@ impl Policy {
             if entry.pattern.is_prefix {
                 self.prefixed.push(entry);
             } else {
-                self.named.push(entry);
+                self.exact.push(entry);
             }
         }
         // `find` takes the first match. For the same pattern, Deny sorts before Allow and therefore wins.
-        for list in [&mut self.named, &mut self.prefixed] {
+        for list in [&mut self.exact, &mut self.prefixed] {
             list.sort_by(|a, b| (&a.pattern, a.decision).cmp(&(&b.pattern, b.decision)));
             list.dedup();
         }
-        // The sort is stable. `*`, which has no resource type, comes after patterns such as `Topic:*`.
+        // Longest prefix first, and the catch-all `*`, which has no resource type, after patterns such as `Topic:*`.
+        // The sort is stable, so Deny stays before Allow.
         self.prefixed.sort_by_key(|entry| {
             (
                 Reverse(entry.pattern.name.len()),
@@ -75,7 +76,7 @@ impl Policy {
     }
 
     pub(super) fn remove(&mut self, should_remove: impl Fn(&ResourcePattern) -> bool) {
-        self.named.retain(|entry| !should_remove(&entry.pattern));
+        self.exact.retain(|entry| !should_remove(&entry.pattern));
         self.prefixed.retain(|entry| !should_remove(&entry.pattern));
     }
 
@@ -87,11 +88,11 @@ impl Policy {
             actions,
         } = query;
         let covers = |entry: &&Entry| entry.pattern.covers(kind, name);
-        let first = self.named.partition_point(|entry| {
+        let first = self.exact.partition_point(|entry| {
             (entry.pattern.kind, &*entry.pattern.name) < (Some(kind), name)
         });
-        let named = self.named.iter().skip(first).take_while(covers);
-        named
+        let exact = self.exact.iter().skip(first).take_while(covers);
+        exact
             .chain(self.prefixed.iter().filter(covers))
             .find(|entry| entry.actions.intersects(actions) && entry.applies_to(addresses))
     }
@@ -123,8 +124,11 @@ impl Policies {
         }
     }
 
-    /// Returns the query that was evaluated, and the deciding entry if one matches. A retry or dead-letter topic that
-    /// no entry names, in full or by prefix, is evaluated as a query about its consumer group.
+    /// Finds the entry that decides a query. Returns the query that was evaluated, and that entry with its policy, or
+    /// `None` if no entry matches.
+    ///
+    /// The evaluated query differs from `query` in one case: for a retry or dead-letter topic that no entry names, in
+    /// full or by prefix, the rights on the topic's consumer group are checked instead.
     pub(super) fn decide<'q>(
         &self,
         query: AccessQuery<'q>,

@@ -1,5 +1,6 @@
-//! Recognizes and replays changes of ACL users that only revoke rights. Such a change takes effect even if `users.json`
-//! cannot be written, and is replayed if the file is reloaded in the meantime.
+//! Recognizes and replays changes of ACL users that only revoke rights. A revocation takes effect in memory even if
+//! `users.json` cannot be written. If the outdated file is then reloaded, the revocation is replayed on top of it, so
+//! that the rights do not come back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use super::policy::Policy;
 use super::users::{User, Users};
 
 impl Users {
-    /// Whether no user may do more than in `before`. A new password counts as a revocation of the old password.
+    /// Whether no user was added or has gained a right since `before`. Passwords are not compared: changing one counts
+    /// as revoking the old one.
     pub(super) fn grant_no_more_than(&self, before: &Self) -> bool {
         self.by_name.iter().all(|(name, user)| {
             let old = before.by_name.get(name);
@@ -26,11 +28,11 @@ impl Users {
     }
 
     /// Replays the deletions and changes between `before` and `after` onto `self`, and keeps everything else in `self`.
-    pub(super) fn reapply(&mut self, before: &Self, after: &Self) {
+    pub(super) fn replay_change(&mut self, before: &Self, after: &Self) {
         for (name, old) in &before.by_name {
             match (after.by_name.get(name), self.by_name.get_mut(name)) {
                 (None, _) => _ = self.by_name.remove(name),
-                (Some(new), Some(user)) if new != old => user.reapply(old, new),
+                (Some(new), Some(user)) if new != old => user.replay_change(old, new),
                 _ => {}
             }
         }
@@ -48,12 +50,12 @@ impl User {
         (old.is_super || !self.is_super)
             && (old.is_enabled || !self.is_enabled)
             && policies.all(|((_, new), (_, old))| {
-                new == old
-                    || old.includes(new, Decision::Allow) && new.includes(old, Decision::Deny)
+                new == old || old.covers(new, Decision::Allow) && new.covers(old, Decision::Deny)
             })
     }
 
-    fn reapply(&mut self, old: &Self, new: &Self) {
+    /// Copies into `self` whatever differs between `old` and `new`.
+    fn replay_change(&mut self, old: &Self, new: &Self) {
         if new.password != old.password {
             self.password = new.password.clone();
         }
@@ -70,7 +72,7 @@ impl User {
             .into_iter()
             .zip(new.policies.by_precedence())
         {
-            policies.get_mut(kind).reapply(old, new);
+            policies.get_mut(kind).replay_change(old, new);
         }
     }
 }
@@ -85,19 +87,20 @@ impl Policy {
     }
 
     /// Whether each entry of `other` with this decision is covered by an entry of `self` with the same pattern.
-    fn includes(&self, other: &Self, decision: Decision) -> bool {
+    fn covers(&self, other: &Self, decision: Decision) -> bool {
         let own_entries = self.by_pattern();
         other
             .entries()
             .filter(|entry| entry.decision == decision)
             .all(|entry| {
                 let mut candidates = own_entries.get(&entry.pattern).into_iter().flatten();
-                candidates.any(|candidate| candidate.includes(entry))
+                candidates.any(|candidate| candidate.covers(entry))
             })
     }
 
-    /// Takes over the entries of `new` for each resource pattern in which `old` and `new` differ.
-    fn reapply(&mut self, old: &Self, new: &Self) {
+    /// For each resource pattern whose entries differ between `old` and `new`, replaces the entries in `self` with
+    /// those of `new`.
+    fn replay_change(&mut self, old: &Self, new: &Self) {
         let (before, after) = (old.by_pattern(), new.by_pattern());
         let mut changed: BTreeSet<&ResourcePattern> =
             before.keys().chain(after.keys()).copied().collect();
@@ -112,7 +115,7 @@ impl Policy {
 
 impl Entry {
     /// Whether this entry has the same decision as `other`, and at least its actions and networks.
-    fn includes(&self, other: &Self) -> bool {
+    fn covers(&self, other: &Self) -> bool {
         // An empty list stands for all addresses.
         let covers_addresses = self.networks.is_empty()
             || !other.networks.is_empty()

@@ -1,5 +1,6 @@
-//! `Right`: an access right that a request needs on a topic, a group or the cluster. A right is stated for both kinds
-//! of accounts: as actions for the users of ACL 2.0, and as a permission for the accounts of `plain_acl.yml`.
+//! `Right`: an access right that a request needs on a topic, a group or the cluster. Both of RocketMQ's access control
+//! systems are supported, so a right is stated twice: as actions for the users of ACL 2.0, and as a permission for the
+//! accounts of ACL 1.0, which are defined in `plain_acl.yml`.
 
 use std::ops::BitOr;
 
@@ -8,7 +9,7 @@ use super::permission::Permission;
 /// What a right applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Target<'a> {
-    /// A topic. Retry and dead-letter topics stand for their group.
+    /// A topic. Access to a retry or dead-letter topic is normally checked as access to its consumer group.
     Topic(&'a str),
     /// A consumer group.
     Group(&'a str),

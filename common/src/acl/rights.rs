@@ -21,7 +21,7 @@ use super::right::{PlainRequirement, Right};
 /// The most bytes that the property `RETRY_TOPIC` takes, with its separators.
 const MAX_RETRY_TOPIC_PROPERTY_LEN: usize = property::RETRY_TOPIC.len() + 2 + u8::MAX as usize;
 
-/// The rights of a caller whose signature has been checked.
+/// The rights of a caller whose signature has been checked. An inner `None` means unlimited rights.
 #[derive(Debug, Clone)]
 pub struct Rights(Option<Arc<(Arc<AccessControl>, Caller)>>);
 
@@ -67,7 +67,7 @@ impl Rights {
         })
     }
 
-    /// Whether the caller is an admin or a Super user.
+    /// Whether the caller is an admin account, or a Super user (the administrator of ACL 2.0).
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.allows([Right::ADMIN])
@@ -110,9 +110,9 @@ impl Rights {
         if is_internal_topic(topic) {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
-        // `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, with
-        // `RECONSUME_TIME` set, and omits the namespace from that name. For such a message, a right on the name with
-        // the namespace added is enough.
+        // The property `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself (they
+        // have `RECONSUME_TIME`), and omits the namespace from that name. The caller has no right on the bare name
+        // then, so a right on the name with the namespace added is accepted instead.
         let is_allowed_in_namespace = |origin: &str| {
             let full = name::with_namespace(origin, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()
@@ -180,8 +180,8 @@ impl Rights {
         for requirement in requirements_of(command.code).unwrap_or_default() {
             if let Requirement::Body(level) = *requirement {
                 let names = BodyResources::of(command).unwrap_or_default();
-                // An unreadable body names no resources, which is safe because the handler refuses it. An
-                // administrative request that names none still needs an admin, so that it never passes unchecked.
+                // An administrative request whose body names no resources would pass all checks below, so require an
+                // admin. Other requests may pass with an unreadable body, because their handlers refuse it.
                 if level.plain() == PlainRequirement::Admin
                     && names.groups.is_empty()
                     && names.topics.is_empty()

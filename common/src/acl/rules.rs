@@ -1,5 +1,5 @@
-//! The compiled access-control rules: the accounts of all `plain_acl.yml` files and the users of ACL 2.0, validated and
-//! merged into one table that request checks read.
+//! The compiled access-control rules that request checks read. RocketMQ has two schemes: *accounts* in `plain_acl.yml`
+//! files, and *users* with policies (ACL 2.0, from RocketMQ 5.x). Both are validated and merged into one table here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -58,14 +58,14 @@ impl Rules {
         mut warn: impl FnMut(String),
     ) -> Result<Self, String> {
         let mut rules = Self::default();
-        for (path, text) in files {
-            for address in text.white_list() {
+        for (path, file) in files {
+            for address in file.white_list() {
                 let added = rules.white_list.add(address);
                 added.map_err(|error| {
                     format!("{}: globalWhiteRemoteAddresses: {error}", path.display())
                 })?;
             }
-            for account in text.accounts() {
+            for account in file.accounts() {
                 let name = account.access_key.as_deref().unwrap_or_default();
                 let in_file =
                     |message: String| format!("{}: account `{name}`: {message}", path.display());
@@ -83,7 +83,8 @@ impl Rules {
         Ok(rules)
     }
 
-    /// A hash that does not depend on the order of entries, or on their files.
+    /// A hash of the rules, for comparing servers. It does not depend on the order of entries, or on the files that
+    /// they come from.
     pub(super) fn digest(&self, with_secrets: bool) -> String {
         let sorted = |list: &BTreeMap<Box<str>, Permission>| -> BTreeMap<_, _> {
             list.iter()
@@ -114,7 +115,8 @@ impl Rules {
             }
         }
         let mut all = format!("{:?}", (self.white_list.sorted_entries(), accounts));
-        // Without users, the hash must equal that of a server whose release does not support users.
+        // Add the users only if there are any, so that equal accounts give the same hash as on a release without
+        // support for users.
         if !users.is_empty() {
             all.push_str(&format!("{users:?}"));
         }
@@ -126,15 +128,15 @@ impl Rules {
 
 impl Account {
     /// Validates an account of `plain_acl.yml`, and translates its permissions into policies.
-    fn compile(text: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
-        let secret = text.secret_key.as_ref().map_or("", |secret| &secret.0);
-        check_length("accessKey", text.access_key.as_deref().unwrap_or_default())?;
+    fn compile(raw: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
+        let secret = raw.secret_key.as_ref().map_or("", |secret| &secret.0);
+        check_length("accessKey", raw.access_key.as_deref().unwrap_or_default())?;
         check_length("secretKey", secret)?;
         let white_list =
-            AddressList::parse(text.white_remote_address.as_deref().unwrap_or_default())
+            AddressList::parse(raw.white_remote_address.as_deref().unwrap_or_default())
                 .map_err(|error| format!("whiteRemoteAddress: {error}"))?;
-        let admin = text.is_admin().unwrap_or_else(|| {
-            let word = text.admin.as_deref().unwrap_or_default();
+        let admin = raw.is_admin().unwrap_or_else(|| {
+            let word = raw.admin.as_deref().unwrap_or_default();
             warn(format!(
                 "admin: `{word}` counts as false; known are true and false"
             ));
@@ -152,8 +154,8 @@ impl Account {
             None | Some("") => Permission::DENY,
             Some(text) => parse_permission(field, text),
         };
-        let default_topic = parse_default("defaultTopicPerm", &text.default_topic_perm);
-        let default_group = parse_default("defaultGroupPerm", &text.default_group_perm);
+        let default_topic = parse_default("defaultTopicPerm", &raw.default_topic_perm);
+        let default_group = parse_default("defaultGroupPerm", &raw.default_group_perm);
         let mut parse_list = |field: &str, items: &Option<Vec<String>>| {
             let mut list = BTreeMap::new();
             for item in items.iter().flatten() {
@@ -163,8 +165,8 @@ impl Account {
             }
             Ok::<_, String>(list)
         };
-        let topics = parse_list("topicPerms", &text.topic_perms)?;
-        let groups = parse_list("groupPerms", &text.group_perms)?;
+        let topics = parse_list("topicPerms", &raw.topic_perms)?;
+        let groups = parse_list("groupPerms", &raw.group_perms)?;
         let permissions = PlainPermissions {
             default_topic,
             default_group,
@@ -175,7 +177,7 @@ impl Account {
             password: Secret(secret.to_owned()),
             is_super: admin,
             is_enabled: true,
-            policies: Arc::new(permissions.policies()),
+            policies: Arc::new(permissions.to_policies()),
         };
         Ok(Self {
             white_list,
@@ -188,6 +190,7 @@ impl Account {
         let signing_key = SigningKey::new(&user.password.0);
         Self {
             secret: user.password.clone(),
+            // The HMAC of a fixed text, keyed with the secret.
             fingerprint: signing_key.prove(b"digest"),
             signing_key,
             white_list: AddressList::default(),

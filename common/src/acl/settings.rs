@@ -12,7 +12,7 @@ use super::network::Network;
 pub struct UserSettings {
     /// The path of `users.json`.
     pub file: PathBuf,
-    /// The name that `Cluster:` entries must cover.
+    /// The name of this server's cluster, against which policy entries for `Cluster:` resources are matched.
     pub cluster: String,
     /// Whether policies are enforced. Otherwise a correct signature is enough.
     pub authorizes: bool,
@@ -27,7 +27,9 @@ pub struct UserSettings {
 /// The requests that skip a check.
 #[derive(Debug, Clone, Default)]
 pub struct Exemptions {
+    /// The exempt request codes of clients that connect directly.
     codes: Vec<i32>,
+    /// The exempt request codes of requests that a proxy makes for gRPC (SDK) clients.
     sdk_codes: Vec<i32>,
 }
 
@@ -66,8 +68,8 @@ impl Exemptions {
     }
 }
 
-/// The request codes that a proxy sends to brokers for a gRPC request. Any client can pose as a proxy, so a broker
-/// decides exemptions by these codes, not by a claimed gRPC call.
+/// The request codes that a proxy sends to brokers to serve a gRPC request. Exemptions go by these codes. The broker
+/// cannot let the proxy name the gRPC call instead, because any client could pose as a proxy and name an exempt call.
 fn codes_for_grpc_request(message: &str) -> Option<&'static [i32]> {
     Some(match message.strip_prefix("apache.rocketmq.v2.")? {
         "QueryRouteRequest" | "QueryAssignmentRequest" => &[request::DESCRIBE_FOR_SDK],

@@ -1,8 +1,11 @@
 //! Reads, polls and writes `users.json`, which holds the ACL 2.0 users and policies in the JSON form of their admin
 //! requests. Users are not stored in the commit log, because anyone who replicates the log would get the passwords.
 //!
-//! The file may be a local copy of the users in the catalog (the cluster-wide metadata) or on the master. A revocation
-//! of rights takes effect even if the file cannot be written, and is saved later.
+//! The file may be a local copy of the users in the catalog (the cluster-wide metadata) or on the master. A copy from
+//! the catalog records its `origin`: the catalog version, and a digest by which edits by hand are detected.
+//!
+//! The "active" users are those in memory, against which requests are checked. A revocation of rights becomes active
+//! even if the file cannot be written, and is saved later.
 
 use std::fmt::Write;
 use std::fs;
@@ -26,11 +29,12 @@ use crate::user_text;
 pub const USERS_FILE: &str = "users.json";
 /// The size limit of the JSON. Each change writes the whole file, and a list of all entries must fit into a frame.
 const MAX_LEN: usize = 8 << 20;
-/// The higher limit for adding Deny entries, so that they fit into a full file. A change that adds no user, entry or
-/// address has no limit.
+/// The size limit for changes that add only Deny entries or source addresses. It is higher, so that access can still be
+/// restricted when the file has reached `MAX_LEN`. A change that adds no user, entry or address is never refused for
+/// size.
 const MAX_LEN_WITH_DENIALS: usize = 12 << 20;
-/// Parser limits without a cap on nodes. A saved file must stay readable, and saving adds the JSON members that a
-/// handwritten file omits.
+/// Parser limits without a cap on the number of JSON values. Saving adds the members that a handwritten file omits, so
+/// with a cap, a file that was readable could become unreadable by being saved.
 const FILE_LIMITS: Limits = Limits {
     nodes: usize::MAX,
     ..Limits::LARGE
@@ -86,7 +90,7 @@ impl UserFile {
             let users = Users::clone(&self.users);
             match self.write(&users) {
                 Ok(()) => audit::log_local_change("store the withdrawn rights"),
-                Err(error) => self.keep_unsaved(users, error.to_string()),
+                Err(error) => self.activate_unsaved(users, error.to_string()),
             }
         }
         outcome
@@ -105,17 +109,21 @@ impl UserFile {
         match read(&self.path) {
             Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
-                // Keep the names of the users created at startup, which a generated file may lack.
+                // `migrated` names the users that were once created at startup from the configuration, so that they are
+                // not recreated after a deletion. Keep those names, since the new file may lack them.
                 users.migrated.extend(self.users.migrated.iter().cloned());
-                // `origin` is the catalog version that the users were copied from. A handwritten file names none, and
-                // stays tied to the current catalog.
+                // A handwritten file has no origin. Treat it as an edited copy from the current catalog.
                 if users.origin.is_none() {
-                    users.origin = self.users.origin.clone().map(CatalogOrigin::of_unknown_age);
+                    users.origin = self
+                        .users
+                        .origin
+                        .clone()
+                        .map(CatalogOrigin::with_unknown_revision);
                 }
                 // Replay the unsaved revocations onto the new content, so that the reload does not undo them.
                 if let Some(unsaved) = &mut self.unsaved {
                     let before = std::mem::replace(&mut unsaved.in_file, Arc::new(users.clone()));
-                    users.reapply(&before, &self.users);
+                    users.replay_change(&before, &self.users);
                 }
                 self.users = Arc::new(users);
                 self.load_error = None;
@@ -123,11 +131,11 @@ impl UserFile {
                 Poll::Reloaded
             }
             Err(error) => {
-                let fault = Some(error.to_string());
-                if fault != self.load_error {
+                let load_error = Some(error.to_string());
+                if load_error != self.load_error {
                     tracing::error!("access control: the users of before stay in force: {error}");
                 }
-                self.load_error = fault;
+                self.load_error = load_error;
                 Poll::Kept
             }
         }
@@ -139,8 +147,9 @@ impl UserFile {
         let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // If this server only reads the file, the broker that writes it may have undone an edit or switched to a
-        // rebuilt catalog. Neither is a rollback.
+        // A server may share the file with a broker that writes it (`!is_only_writer`). That broker may overwrite an
+        // edit by hand with the catalog's users, or switch to a rebuilt catalog with a new id. The reading server must
+        // accept both.
         let is_older = match from_file.catalog_version() {
             _ if !self.is_only_writer && self.users.are_edited() => false,
             Some(version) if version.id == active_version.id => {
@@ -160,18 +169,18 @@ impl UserFile {
     /// Keeps the active users, and records why the file is ignored. Returns `Reloaded` the first time, so that watchers
     /// of the rules are notified.
     fn refuse_rollback(&mut self) -> Poll {
-        let fault = format!(
+        let load_error = format!(
             "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it again when it \
              reaches the catalog or its master",
             self.path.display()
         );
-        if self.load_error.as_ref() == Some(&fault) {
+        if self.load_error.as_ref() == Some(&load_error) {
             return Poll::Kept;
         }
-        tracing::warn!("access control: {fault}");
-        self.load_error = Some(fault);
-        // A new `Arc` triggers the repair: brokers rewrite the file when the active users are not the instance that
-        // they stored.
+        tracing::warn!("access control: {load_error}");
+        self.load_error = Some(load_error);
+        // Make the broker rewrite the file. The broker compares this `Arc` by pointer with the one it last stored, and
+        // stores the users again if they differ.
         self.users = Arc::new(Users::clone(&self.users));
         Poll::Reloaded
     }
@@ -198,12 +207,12 @@ impl UserFile {
         if !(differs_from_file && users.grant_no_more_than(&self.users)) {
             return Err(cause);
         }
-        self.keep_unsaved(users, cause);
+        self.activate_unsaved(users, cause);
         Ok(())
     }
 
     /// Makes `users` the active users although they could not be written, and remembers what the file holds.
-    fn keep_unsaved(&mut self, users: Users, cause: String) {
+    fn activate_unsaved(&mut self, users: Users, cause: String) {
         let before = std::mem::replace(&mut self.users, Arc::new(users));
         let in_file = self
             .unsaved
@@ -223,7 +232,8 @@ impl UserFile {
     }
 
     fn check_size(&self, users: &Users) -> Result<(), AclFileError> {
-        // Grants are users and Allow entries. Rules are all entries and their addresses.
+        // `grant_count` counts users and Allow entries. `rule_count` counts all policy entries and their source
+        // addresses.
         let limit = if users.grant_count() > self.users.grant_count() {
             Some(MAX_LEN)
         } else {
@@ -253,8 +263,8 @@ impl UserFile {
         let content = json::encode_pretty(&UsersJson(users), Flavour::Fastjson);
         match write_private_with_backup(&self.path, &content) {
             Ok(()) => self.stamp = FileStamp::of(&self.path).ok(),
-            // Only bookkeeping such as the catalog version is lost, so a read-only file with the right users stays
-            // usable.
+            // The write failed, but the file already has the right users, and lacks only bookkeeping such as the
+            // catalog version. Succeed, so that a read-only file stays usable.
             Err(error) if file_has_same_users => {
                 tracing::warn!("cannot note where the users come from: {error}");
             }
@@ -302,7 +312,8 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
     let mut sources = control.sources.lock();
     let file = sources.user_file()?;
     let before = file.users.clone();
-    // This broker's configuration may name other initial users than its master's.
+    // Keep the record of the users that this broker created at startup. Its configuration may name other initial users
+    // than its master's.
     users.migrated.extend(before.migrated.iter().cloned());
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
@@ -312,7 +323,7 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
             users.set_origin(origin.version);
         }
         if users.by_name != before.by_name {
-            file.keep_unsaved(users, cause.clone());
+            file.activate_unsaved(users, cause.clone());
         }
     }
     if file.users.by_name != before.by_name || file.users.origin != before.origin {
@@ -348,6 +359,7 @@ impl Users {
     /// The reverse of [`Users::list`] and [`Users::acls`].
     pub fn from_lists(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, UserError> {
         let mut all = Self::default();
+        // `true`: act with the rights of a super user.
         users.iter().try_for_each(|user| all.create(user, true))?;
         acls.iter().try_for_each(|acl| all.merge_acl(acl))?;
         Ok(all)
@@ -392,6 +404,7 @@ struct UsersJson<'a>(&'a Users);
 impl ToJson for UsersJson<'_> {
     fn write(&self, writer: &mut Writer) {
         let mut object = writer.object();
+        // The empty filters select all entries and users, and `true` includes the passwords.
         object.field("acls", &self.0.acls("", ""));
         object.field("catalog", &self.0.origin);
         object.field("migrated", &self.0.migrated);
@@ -403,7 +416,7 @@ impl ToJson for UsersJson<'_> {
 impl CatalogOrigin {
     /// The origin for a replacement file that names no catalog version. With revision 0, the file is treated as edited
     /// and its passwords as outdated.
-    fn of_unknown_age(mut self) -> Self {
+    fn with_unknown_revision(mut self) -> Self {
         self.version.revision = 0;
         self
     }

@@ -1,5 +1,6 @@
-//! The in-memory table of ACL 2.0 users and their policies, with the operations behind the admin requests that manage
-//! them (codes 3001 to 3010). A Super user is an administrator.
+//! The in-memory table of the users of RocketMQ's ACL 2.0, with the operations behind the admin requests that manage
+//! them (codes 3001 to 3010). A Super user is an administrator. Each user has two policies, Custom and Default,
+//! whose *entries* allow or deny actions on a resource. A *subject* names a user as `User:NAME`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,9 @@ const MAX_USERS: usize = 10_000;
 const MAX_PREFIX_ENTRIES: usize = 1_000;
 /// The maximum length of a name or password, in bytes.
 const MAX_CREDENTIAL_LEN: usize = 255;
+/// The protocol's keywords for the values of `User::is_super`.
 const USER_TYPES: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
+/// The protocol's keywords for the values of `User::is_enabled`.
 const USER_STATUSES: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
 const ONLY_SUPER: &str = "only a Super user may create, change or delete a Super user";
 
@@ -82,7 +85,8 @@ pub struct Users {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CatalogOrigin {
     pub(super) version: Version,
-    /// [`Users::digest`] at that time. Distinguishes a hand-edited users file from one that is merely out of date.
+    /// [`Users::digest`] of the users when they were read from the catalog. Distinguishes a hand-edited users file from
+    /// one that is merely out of date.
     pub(super) digest: Secret,
 }
 
@@ -255,7 +259,7 @@ impl Users {
         self.by_name.contains_key(name)
     }
 
-    /// Whether both have a user of this name with the same password, type and status, or neither has one.
+    /// Whether `self` and `other` agree on the password, type and status of the user `name`, or both lack that user.
     pub fn has_same_login(&self, other: &Self, name: &str) -> bool {
         let login = |users: &Self| Some(users.by_name.get(name)?.info(name, true));
         login(self) == login(other)
@@ -272,7 +276,7 @@ impl Users {
             .flat_map(|user| user.policies.entries())
     }
 
-    /// Counts users and Allow entries.
+    /// The number of users plus the number of Allow entries.
     pub(super) fn grant_count(&self) -> usize {
         let allowing = self
             .entries()
@@ -280,7 +284,7 @@ impl Users {
         self.by_name.len() + allowing.count()
     }
 
-    /// Counts entries and their addresses.
+    /// The number of policy entries plus the number of source networks that they list.
     pub(super) fn rule_count(&self) -> usize {
         self.entries().map(|entry| 1 + entry.networks.len()).sum()
     }

@@ -1,8 +1,9 @@
 //! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
 //! to the properties file.
 //!
-//! An *overlay* is a set of values that are stored elsewhere and override all local sources (file, environment, command
-//! line).
+//! An *overlay* is a set of values from outside this server, such as cluster-wide settings, that override all local
+//! sources (file, environment, command line). An *ignored* key is a RocketMQ key that is accepted but has no effect.
+//! `Warning::Literal` is the general warning that a setting may not do what was intended.
 //!
 //! The values are a struct that implements `Section`. Its method `show` visits each key with its value as text. `set`
 //! parses one value, and returns whether the key exists. `derive` recomputes the defaults that depend on other keys,
@@ -37,7 +38,7 @@ pub type Finish<T> = fn(&mut T) -> Result<(), Invalid>;
 pub struct Config<T: Section> {
     values: ArcSwap<T>,
     state: Mutex<State>,
-    finish: Finish<T>,
+    validate: Finish<T>,
     warnings: Vec<Warning>,
     clock: Clock,
 }
@@ -152,7 +153,7 @@ impl<T: Section> Config<T> {
         sources: &Sources,
         ordered: Vec<RawSetting>,
         mut warnings: Vec<Warning>,
-        finish: Finish<T>,
+        validate: Finish<T>,
         clock: Clock,
     ) -> Result<Self, ConfigError> {
         let mut values = T::default();
@@ -183,7 +184,7 @@ impl<T: Section> Config<T> {
         for (
             key,
             RawSetting {
-                key: spelling,
+                key: key_as_written,
                 value,
                 origin,
             },
@@ -192,18 +193,18 @@ impl<T: Section> Config<T> {
             // An unknown or ignored key is an error if it asks for durability or security. Otherwise it only causes a
             // warning.
             if key.is_none_or(|key| key.ignored.is_some())
-                && let Some(expected) = safety::rejection_reason(&spelling, &value)
+                && let Some(expected) = safety::rejection_reason(&key_as_written, &value)
             {
                 problems.push(Problem {
                     origin,
-                    value: mask_if_secret(&spelling, &value),
-                    key: spelling,
+                    value: mask_if_secret(&key_as_written, &value),
+                    key: key_as_written,
                     expected,
                 });
                 continue;
             }
             let Some(key) = key else {
-                let key = spelling.clone();
+                let key = key_as_written.clone();
                 warnings.push(match adapted::replacement_advice(&key) {
                     Some(reason) => Warning::Literal {
                         origin,
@@ -213,11 +214,11 @@ impl<T: Section> Config<T> {
                     None => Warning::Unknown {
                         origin,
                         key,
-                        similar: most_similar::<T>(&spelling),
+                        similar: most_similar::<T>(&key_as_written),
                     },
                 });
-                let value = mask_if_secret(&spelling, &value);
-                unknown.push((spelling, value));
+                let value = mask_if_secret(&key_as_written, &value);
+                unknown.push((key_as_written, value));
                 continue;
             };
             if let Some(reason) = key.ignored {
@@ -227,7 +228,8 @@ impl<T: Section> Config<T> {
                     reason,
                 });
             }
-            // Parse the value. A remark about it becomes a warning, or part of the error if parsing fails.
+            // Parse the value, after clamping it where RocketMQ does so. A remark about clamping or syntax becomes a
+            // warning, or part of the error if parsing fails.
             let (effective_value, remark) = match adapted::clamped(key.name, &value) {
                 Some(clamped) => (clamped.value, Some(clamped.reason)),
                 None => (value.as_str(), literal_syntax_warning(&value)),
@@ -252,7 +254,7 @@ impl<T: Section> Config<T> {
         // Compute the derived defaults, and validate the values as a whole.
         if problems.is_empty() {
             values.derive(&|name| explicit_keys.contains_key(name));
-            if let Err(invalid) = finish(&mut values) {
+            if let Err(invalid) = validate(&mut values) {
                 let origin = explicit_keys
                     .get(invalid.key)
                     .cloned()
@@ -278,7 +280,7 @@ impl<T: Section> Config<T> {
         Ok(Self {
             values: ArcSwap::from_pointee(values),
             state: Mutex::new(state),
-            finish,
+            validate,
             warnings,
             clock,
         })
@@ -309,7 +311,7 @@ impl<T: Section> Config<T> {
         Self {
             values: ArcSwap::from_pointee(values),
             state: Mutex::new(state),
-            finish: |_| Ok(()),
+            validate: |_| Ok(()),
             warnings: Vec::new(),
             clock,
         }
@@ -353,7 +355,8 @@ impl<T: Section> Config<T> {
             .unwrap_or(Origin::Default)
     }
 
-    /// Stores later changes in this file. By default they go to the file of `-c`, or are not stored if there is none.
+    /// Saves later changes to this file. By default they go to the configuration file (option `-c`), or are not saved
+    /// if there is none.
     #[doc(hidden)]
     pub fn store_in(&self, path: PathBuf) {
         self.state.lock().save_path = Some(path);
@@ -369,8 +372,8 @@ impl<T: Section> Config<T> {
         self.update(&PropertiesFile::parse(text)?)
     }
 
-    /// Changes values at run time: all of them or none. First stores them in the file, whose other lines stay as they
-    /// are. For a key without effect, only its present value is accepted.
+    /// Changes values at run time: all of them or none. They are first saved to the properties file, whose other lines
+    /// stay as they are. For an ignored key, only its current value is accepted.
     ///
     /// # Errors
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
@@ -417,7 +420,7 @@ impl<T: Section> Config<T> {
                 || state.overlaid.contains_key(name)
                 || updated_keys.iter().any(|key| key.name == name)
         });
-        (self.finish)(&mut new).map_err(|invalid| {
+        (self.validate)(&mut new).map_err(|invalid| {
             UpdateError::Value(validation_problem(&new, invalid, Origin::RunTime))
         })?;
         if let Some(path) = &state.save_path {
@@ -461,13 +464,13 @@ impl<T: Section> Config<T> {
         self.state.lock().explicit_keys.contains_key(key)
     }
 
-    /// The output of `-p`: every key as `key=value`, unknown keys last. Secrets are hidden.
+    /// The output of the servers' option `-p`: every key as `key=value`, unknown keys last. Secrets are hidden.
     #[must_use]
     pub fn print_all(&self) -> String {
         self.print(|_| true, true)
     }
 
-    /// The output of `-m`: the important keys as `key=value`.
+    /// The output of the servers' option `-m`: the keys declared as `important`, as `key=value`.
     #[must_use]
     pub fn print_important(&self) -> String {
         self.print(|key| key.important, false)

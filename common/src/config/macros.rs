@@ -1,11 +1,17 @@
 //! The macros that declare configuration. [`mod@crate::config`] has an example.
 
-/// Declares a configuration struct: for each key `field: type = default, "key", flags…;`, then optionally
-/// `with { field: OtherSection, … }`.
+/// Declares a configuration struct, and implements `Default` and `Section` for it. Each key is written as
+/// `field: type = default, "keyName", flags…;`. A trailing `with { field: OtherSection, … }` nests other such structs.
 ///
-/// Flags: `mutable`, `important`, `secret`, `ignored("reason")`, `alias("oldSpelling", …)`,
-/// `range(low..=high)`, `derived(|c| expression)` (the default follows from other keys of `c`, a
-/// `&Self`; it is computed again after each change until the key is set itself).
+/// Flags:
+/// - `mutable`: the key can be changed at run time.
+/// - `important`: the key appears in the short listing of the configuration.
+/// - `secret`: the value is hidden in listings.
+/// - `ignored("reason")`: the key is accepted, but has no effect.
+/// - `alias("oldSpelling", …)`: other names of the key.
+/// - `range(low..=high)`: the allowed values.
+/// - `derived(|config| expression)`: the default is computed from other keys of this struct. It is recomputed after
+///   each change, unless the key was set explicitly.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! config {
@@ -90,6 +96,7 @@ macro_rules! config {
 
             #[allow(unused_variables, unused_mut, unused_assignments)]
             fn show(&self, visit: &mut dyn FnMut(&'static $crate::config::Key, Option<String>)) {
+                // `KEYS` has the order of the fields, so each field takes the next key.
                 let mut keys = Self::KEYS.iter();
                 $(if let Some(key) = keys.next() {
                     visit(key, $crate::config::Value::show(&self.$field));
@@ -186,7 +193,7 @@ macro_rules! config_enum {
 
         #[allow(unreachable_pub, dead_code)]
         impl $name {
-            /// The text in files and listings.
+            /// The value's spelling in configuration files and listings.
             #[must_use]
             pub const fn text(self) -> &'static str {
                 match self {

@@ -5,10 +5,10 @@
 //! `-c`, the environment (`MINIMQ_` and the key in upper case, with `_` for other characters: `MINIMQ_LISTENPORT`,
 //! `MINIMQ_TLS_SERVER_MODE`), and `--set key=value` or options that set a key.
 //!
-//! Unknown keys in the file or on the command line cause a warning, and are kept and listed. Unknown environment
-//! variables do not, because all server roles on a machine share the environment. A key that requests durability or
-//! security but would have no effect is an error (modules `safety` and `security`). `~` and variables in paths are
-//! expanded (`paths`).
+//! An unknown key in the file or on the command line causes a warning, but is kept and appears in listings. Unknown
+//! environment variables are ignored silently, because different servers on one machine share the environment. A key
+//! that requests durability or security but would have no effect is an error (modules `safety` and `security`). `~` and
+//! variables in paths are expanded (`paths`).
 //!
 //! * `Value` is implemented by the types that a key may have, and `Key` is a key's declaration.
 //! * [`Sources`] lists where values come from, and [`Config`] holds the values, readable without a lock.
@@ -89,7 +89,7 @@ pub struct Key {
     pub aliases: &'static [&'static str],
     /// Its description, from the declaration's comment.
     pub doc: &'static str,
-    /// The values it accepts, as in "a number".
+    /// A description of the accepted values for error messages, such as "a number".
     pub expected: &'static str,
     /// Whether it can be changed at run time. A change takes effect at once.
     pub mutable: bool,
@@ -131,6 +131,7 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     fn keys(visit: &mut dyn FnMut(&'static Key));
 
     /// Sets the key `name` (not an alias) in every section that declares it. Returns false if no section does.
+    /// `reading` tells whether the value comes from startup or from a change at run time.
     ///
     /// # Errors
     /// A description of the expected value, as in "a number from 1 to 65535".
@@ -141,7 +142,8 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn show(&self, visit: &mut dyn FnMut(&'static Key, Option<String>));
 
-    /// Computes defaults that depend on other keys, for keys where `given` returns false.
+    /// Computes the defaults that depend on other keys. `given` tells whether the user has set a key, which then keeps
+    /// its value.
     #[doc(hidden)]
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);
 }

@@ -13,8 +13,8 @@ pub(super) fn is_path(key: &Key) -> bool {
     key.ignored.is_none() && (key.expected == PathBuf::EXPECTED || key.name.contains("Path"))
 }
 
-/// Replaces `~`, `${NAME}` and `$NAME` in each path of a list. A name is a key, a variable of the environment, or `user.home`.
-/// An error says what is expected.
+/// Expands `~`, `${NAME}` and `$NAME` in each path of a comma-separated list. `NAME` is a configuration key,
+/// `user.home` or an environment variable. The error text completes the phrase "expected …".
 pub(super) fn expand(
     list: &str,
     lookup_key: &dyn Fn(&str) -> Option<String>,
@@ -28,11 +28,13 @@ pub(super) fn expand(
 fn expand_one(
     path: &str,
     lookup_key: &dyn Fn(&str) -> Option<String>,
-    depth: usize,
+    remaining_depth: usize,
 ) -> Result<String, String> {
     let resolve = |name: &str| match (name, lookup_key(name)) {
-        _ if depth == 0 => Err("a path whose variables do not name each other".to_owned()),
-        (_, Some(value)) => expand_one(value.trim(), lookup_key, depth - 1),
+        _ if remaining_depth == 0 => {
+            Err("a path whose variables do not name each other".to_owned())
+        }
+        (_, Some(value)) => expand_one(value.trim(), lookup_key, remaining_depth - 1),
         ("user.home", _) => {
             let home = std::env::home_dir().map(|home| home.display().to_string());
             home.ok_or_else(|| "a whole path: this user has no home folder".to_owned())
@@ -82,13 +84,15 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
-/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. Returns `None` if neither
-/// exists, or if the default file under the working directory has entries.
+/// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file. `None` means that
+/// `DEFAULT_ACL_FILE` under the working directory applies: it has entries and so takes precedence, or no other file
+/// exists.
 pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,
 ) -> Option<PathBuf> {
-    // Existence is not enough, because a server creates an empty default file at startup.
+    // Look for a YAML list item. That the default file exists is not enough, because a server creates an empty one at
+    // startup.
     let is_entry = |line: &[u8]| line.trim_ascii_start().starts_with(b"-");
     if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|text| {
         crate::user_text::decode(&text)

@@ -1,6 +1,11 @@
-//! Rejects keys of RocketMQ 4.9.8 and 5.5 that request durability, replication or authentication which mini-MQ provides
-//! in another way, and misspellings of safety-critical keys. Other unknown keys only cause a warning, but with these
-//! the operator would rely on a guarantee that does not hold.
+//! Decides which unknown configuration keys stop a server from starting.
+//!
+//! Most unknown keys only cause a warning. Two kinds are errors, because the operator would otherwise rely on a
+//! guarantee that does not hold:
+//!
+//! - keys of RocketMQ 4.9.8 and 5.5 for durability, replication or security features that mini-MQ configures
+//!   differently or lacks;
+//! - misspellings of safety-critical keys.
 
 use super::security;
 use crate::similar::most_similar;
@@ -69,8 +74,10 @@ const SAFETY_CRITICAL_KEYS: &[&str] = &[
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
     // Catch a security setting that ended up in the value: the line `export aclEnable=true` parses as the key `export`
     // with the value `aclEnable=true`.
-    if let Some((inner, _)) = security::first_security_setting(value) {
-        return Some(format!("{inner} at the beginning of a line of its own"));
+    if let Some((embedded_key, _)) = security::first_security_setting(value) {
+        return Some(format!(
+            "{embedded_key} at the beginning of a line of its own"
+        ));
     }
     // The fallback: a key whose name suggests access control or TLS is rejected if no more specific rule below applies.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
@@ -93,8 +100,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
         let expected = harmless.first().unwrap_or(&"no value");
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
-    // Reject a near miss of a safety-critical key. An exact match is not a typo: it is meant for another kind of
-    // server.
+    // Reject a near miss of a safety-critical key. A correctly spelt key gets here if it belongs to another kind of
+    // server, such as `brokerRole` in a name server's file; that is not a typo.
     most_similar(key, SAFETY_CRITICAL_KEYS.iter().copied())
         .filter(|intended| *intended != key && intended.len().abs_diff(key.len()) <= 1)
         .map(|intended| format!("the key to be spelt {intended}"))

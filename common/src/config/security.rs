@@ -60,25 +60,26 @@ const NEGATIONS: &[&str] = &[
 /// A key with one of these words in its name only tunes a feature, and is not rejected.
 const TUNING_WORDS: &[&str] = &["cache", "interval"];
 
+// Both texts continue an error message after the word "expected".
 const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter servers check clients with aclEnable=true, or with \
     authenticationEnabled=true and authorizationEnabled=true; name servers with aclEnable=true. A proxy leaves the check to the brokers";
 const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath and \
     tls.server.keyPath, and towards other servers by tls.enable=true";
 
-/// If this unrecognized setting requests security, returns the text that follows "expected" in the error.
+/// If this unrecognized setting requests security, returns the advice for the error message.
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
     let words = split_words(key.strip_prefix("-D").unwrap_or(key));
-    let has = |list: &[&str]| words.iter().any(|word| list.contains(&word.as_str()));
-    let is_about = |list: &[&str]| {
-        has(list)
+    let has_word = |list: &[&str]| words.iter().any(|word| list.contains(&word.as_str()));
+    let has_word_or_stem = |list: &[&str]| {
+        has_word(list)
             || words
                 .iter()
                 .flat_map(|word| stems(word))
                 .any(|stem| list.contains(&stem))
     };
-    let advice = if is_about(TLS_WORDS) {
+    let advice = if has_word_or_stem(TLS_WORDS) {
         TLS_ADVICE
-    } else if is_about(ACCESS_WORDS) || words.concat().contains("accesscontrol") {
+    } else if has_word_or_stem(ACCESS_WORDS) || words.concat().contains("accesscontrol") {
         ACCESS_ADVICE
     } else {
         return None;
@@ -86,11 +87,11 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
     let requests_security = match value.trim().to_ascii_lowercase().as_str() {
         // A single word without a value is a section heading of another file format, such as YAML's `tls:`.
         "" => words.len() == 1,
-        "false" | "disabled" | "none" | "off" => has(NEGATIONS),
-        "true" => !has(NEGATIONS),
+        "false" | "disabled" | "none" | "off" => has_word(NEGATIONS),
+        "true" => !has_word(NEGATIONS),
         _ => true,
     };
-    (requests_security && !has(TUNING_WORDS)).then_some(advice)
+    (requests_security && !has_word(TUNING_WORDS)).then_some(advice)
 }
 
 /// The first `key=value` in `text` that requests security.

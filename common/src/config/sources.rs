@@ -37,7 +37,7 @@ impl Sources {
     /// Adds the environment of this process.
     #[must_use]
     pub fn with_environment(self) -> Self {
-        // No key has a name that is not Unicode.
+        // Skip variables that are not valid Unicode.
         let all = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
@@ -68,7 +68,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Sets a key for an option, as `-n` sets `namesrvAddr`.
+    /// Sets a key on behalf of a dedicated command-line option, as `-n` sets `namesrvAddr`.
     pub fn set_key(&mut self, key: &str, value: &str) {
         self.command_line.push((key.to_owned(), value.to_owned()));
     }
@@ -87,8 +87,9 @@ impl Sources {
         self.file.as_deref()
     }
 
-    /// Reports stray arguments and environment variables that request security but set no key. `value_of` returns the
-    /// effective value of a key.
+    /// Finds attempts to turn on a security feature, such as TLS, that would silently have no effect: in stray
+    /// arguments, in Java options, or in unknown environment variables. `value_of` returns the effective value of a
+    /// key.
     pub(super) fn ignored_security_settings<T: Section>(
         &self,
         value_of: &dyn Fn(&str) -> Option<String>,
@@ -121,13 +122,14 @@ impl Sources {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
             }
         }
-        // A misplaced setting is harmless if the key already has that value from a real source.
+        // Report a misplaced setting, unless the key has that value anyway from a real source.
         for (origin, (key, value)) in misplaced_settings {
             if value_of(key).is_none_or(|set| set.trim() != value) {
                 problems.push(problem(
                     origin,
                     key,
                     value,
+                    // This text follows the word "expected" in the error message.
                     "it after --set, or in the file of -c: here it has no effect".to_owned(),
                 ));
             }
@@ -138,7 +140,7 @@ impl Sources {
     /// Warns of environment variables whose name nearly matches a key. The match must be closer than for keys in files,
     /// because a variable may be meant for another server or program.
     fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
-        let letters = |name: &str| name.trim_start_matches(ENV_PREFIX).replace('_', "");
+        let normalized = |name: &str| name.trim_start_matches(ENV_PREFIX).replace('_', "");
         let known = LazyCell::new(known_variables::<T>);
         let is_misspelt = |name: &&String| {
             name.starts_with(ENV_PREFIX)
@@ -146,7 +148,7 @@ impl Sources {
                 && !CLIENT_VARIABLES.contains(&name.as_str())
                 && known
                     .iter()
-                    .any(|known| strsim::osa_distance(&letters(name), &letters(known)) <= 1)
+                    .any(|known| strsim::osa_distance(&normalized(name), &normalized(known)) <= 1)
         };
         let names = self.environment.iter().map(|(name, _)| name);
         let warning = |name: &String| Warning::Literal {
@@ -263,8 +265,9 @@ pub struct RawSetting {
 const ENV_PREFIX: &str = "MINIMQ_";
 /// RocketMQ's scripts take the `tls.` keys from these variables.
 const JAVA_OPTIONS: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
-/// An unknown variable is checked as a security setting only if it has one of these values. Others belong to another
-/// program, or come from Kubernetes, which sets `MINIMQ_SERVICE_PORT_TLS` for a service `minimq`.
+/// Values that turn a feature on. An unknown `MINIMQ_` variable is checked as a security setting only if it has one of
+/// them. Variables with other values belong to another program, or come from Kubernetes, which sets
+/// `MINIMQ_SERVICE_PORT_TLS` for a service named `minimq`.
 const ENABLING_VALUES: [&str; 6] = ["true", "yes", "on", "1", "enforcing", "require"];
 /// These resemble keys, but are read by `mqadmin`.
 const CLIENT_VARIABLES: [&str; 2] = ["MINIMQ_ACCESS_KEY", "MINIMQ_SECRET_KEY"];

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// Whether a value is parsed at startup or in a run-time update. An invalid value is an error in both cases.
+/// When a value is parsed: at startup, or in a run-time update. The types in this file parse alike in both cases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// At start.
@@ -139,8 +139,8 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-/// A number of bytes, with an optional unit `K`, `M` or `G` (1024-based, any case). Written without a unit, because
-/// other implementations do not know units.
+/// A number of bytes, with an optional unit `K`, `M` or `G` (1024-based, any case). It is formatted without a unit,
+/// because Apache RocketMQ cannot parse units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 
@@ -168,7 +168,7 @@ impl Value for ByteSize {
             .parse::<u64>()
             .ok()
             .and_then(|count| count.checked_mul(1 << shift));
-        // Other implementations store sizes in signed 64 bits.
+        // RocketMQ stores sizes as signed 64-bit integers.
         match bytes.filter(|&bytes| i64::try_from(bytes).is_ok()) {
             Some(bytes) => Ok(Self(bytes)),
             None => Err(Self::EXPECTED.to_owned()),
@@ -180,10 +180,10 @@ impl Value for ByteSize {
     }
 }
 
-/// Checks the `range` flag of a declaration.
+/// Checks a value against the `range` with which its configuration key is declared.
 ///
 /// # Errors
-/// What is expected, with both ends of the range.
+/// A description of the expected value, with both ends of the range.
 #[doc(hidden)]
 pub fn check_range<T: Value + PartialOrd>(
     value: &T,
@@ -192,11 +192,11 @@ pub fn check_range<T: Value + PartialOrd>(
     if range.contains(value) {
         return Ok(());
     }
-    let end = |value: &T| value.show().unwrap_or_default();
+    let format_bound = |value: &T| value.show().unwrap_or_default();
     Err(format!(
         "{} from {} to {}",
         T::EXPECTED,
-        end(range.start()),
-        end(range.end())
+        format_bound(range.start()),
+        format_bound(range.end())
     ))
 }

@@ -17,8 +17,8 @@ use tracing_subscriber::layer::{Context, Layer};
 const FIRST_COUNT_DELAY: Duration = Duration::from_secs(5);
 /// The interval of later repeat counts. A line that has not occurred for this long is forgotten.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of distinct texts tracked for one call site. Further texts share one count, because clients can make up
-/// names.
+/// The number of distinct texts tracked for one call site. Further texts share one count. Without a limit, clients
+/// could flood the log by making up topic or group names.
 const MAX_VARIANTS: usize = 10;
 /// The same limit for errors. It is higher, because each error may name different lost data.
 const MAX_ERROR_VARIANTS: usize = 100;
@@ -43,7 +43,7 @@ struct RepeatedLine {
 
 impl RepeatFilter {
     /// Starts the thread that logs the counts. If the thread cannot be started, the counts are logged only at shutdown.
-    pub(super) fn start_counts(&self) -> FinalCounts {
+    pub(super) fn spawn_count_logger(&self) -> FinalCounts {
         let repeats = self.clone();
         let run = move || loop {
             std::thread::sleep(Duration::from_secs(1));

@@ -99,7 +99,7 @@ fn prefix_of(problem: &Problem) -> &'static str {
     use ProblemKind::{Elections, Proxy, Registration, Replication, Sends, Server};
     match (problem.impact, problem.kind) {
         (Impact::NotReady, _) => "",
-        // These kinds are degraded only while servers cannot reach each other.
+        // For these kinds, `Degraded` always means that this server cannot reach another one.
         (Impact::Degraded, Elections | Proxy | Registration | Replication | Sends | Server) => {
             "waiting for other servers: "
         }
@@ -128,6 +128,7 @@ fn readiness(list: &ProblemList) -> Response {
 }
 
 async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
+    // Only read methods are allowed.
     if !request.reads() {
         return Response::text("405 Method Not Allowed", "only GET is answered\n");
     }
@@ -165,12 +166,12 @@ async fn scrape_metrics(shared: Arc<MonitoringState>, open_metrics: bool) -> Res
     match written.await {
         Ok(Ok((text, dropped_series))) => {
             shared.warn_of_dropped_series(dropped_series);
-            let kind = if open_metrics {
+            let content_type = if open_metrics {
                 OPEN_METRICS_1
             } else {
                 PROMETHEUS
             };
-            Response::new("200 OK", kind, text)
+            Response::new("200 OK", content_type, text)
         }
         failed => {
             tracing::error!(?failed, "the metrics could not be written");

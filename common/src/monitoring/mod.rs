@@ -28,14 +28,15 @@ pub use keys::{Exporter, Labels, MonitoringKeys};
 pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
 pub use server::Served;
 
-/// A health problem: the reason why a role cannot do its job.
+/// A role's most severe health problem: the reason why it cannot do its job. It summarizes a `ProblemList`, which has
+/// all problems and warnings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Trouble {
     /// A human-readable description.
     pub reason: String,
-    /// The role is only waiting for other servers. It is reported as ready, because those servers may not be started
-    /// until it is.
+    /// The role is only waiting for other servers. It is still reported as ready, because an orchestrator may start
+    /// those servers only after this one is ready.
     pub is_waiting: bool,
 }
 
@@ -70,7 +71,7 @@ impl Trouble {
     /// The result of [`Monitored::ready`] for a role with this trouble.
     ///
     /// # Errors
-    /// The reason.
+    /// The trouble's reason, unless the role is only waiting.
     pub fn readiness(trouble: Option<Self>) -> Result<(), String> {
         trouble
             .filter(|trouble| !trouble.is_waiting)
@@ -89,7 +90,7 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
     list.problems
 }
 
-/// A role that is monitored, or the part of it that already runs.
+/// A role whose health and metrics are served. During startup, it may be only the part of the role that already runs.
 pub trait Monitored: Send + Sync + 'static {
     /// Whether the role is ready for requests.
     ///
@@ -129,7 +130,7 @@ pub trait Monitored: Send + Sync + 'static {
     fn figures(&self, series: &mut Series<'_>) -> std::fmt::Result;
 }
 
-/// Labels of every series, named as in RocketMQ 5.x.
+/// Identifies the server in the labels of every metric series, as in RocketMQ 5.x.
 #[derive(Debug, Clone)]
 pub struct Node {
     /// Cluster; `None` if the role belongs to none.
@@ -175,7 +176,7 @@ struct MonitoringState {
     series_limit: usize,
     /// The metrics for which a warning about dropped series has been logged.
     warned_metrics: Mutex<BTreeSet<String>>,
-    /// Only one request for metrics is processed at a time, so that many cost no more than one.
+    /// Serializes requests for metrics, so that concurrent scrapes do not multiply the load.
     scrape_lock: tokio::sync::Mutex<()>,
 }
 

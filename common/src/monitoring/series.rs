@@ -1,5 +1,6 @@
-//! Encodes a server's metrics for a Prometheus scrape. A family is one metric with all its labelled series. Series over
-//! a per-family limit are dropped and counted.
+//! Encodes a server's metrics for a Prometheus scrape. `Series` is the writer for the whole scrape, a `Family` is one
+//! metric with all its labelled series, and a `Figure` is the value of one series. Series over a per-family limit are
+//! dropped and counted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -143,7 +144,7 @@ impl Series<'_> {
             help,
             i64::from(list.failures().next().is_none()),
         )?;
-        // Each impact has a series even without a problem, so that a query tells "none" from "no data".
+        // Start each impact (severity) at 0, so that a query can distinguish "no problems" from "no data".
         let mut counts: BTreeMap<_, i64> = Impact::ALL
             .iter()
             .map(|impact| ((*impact, ProblemKind::Server), 0))
@@ -178,6 +179,8 @@ impl<F: Figure> Family<'_, F> {
     /// # Errors
     /// Writing failed.
     pub fn add<const N: usize>(&mut self, labels: [(&str, &str); N], sample: F) -> fmt::Result {
+        // Every built-in label name must be reserved, so that the labels that operators configure cannot collide with
+        // it.
         debug_assert!(
             labels
                 .iter()

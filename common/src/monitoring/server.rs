@@ -1,5 +1,6 @@
-//! Monitoring of a role (such as a broker or a name server) that handles the requests of a remoting `Server`: adds
-//! request latencies to the role's own metrics.
+//! Monitoring of a *role* (such as a broker or a name server) that handles the requests of a TCP `Server`. `Served`
+//! wraps the role, and adds the server's request latencies to its metrics. In the `Monitored` trait, `figures` writes
+//! the metrics, and `trouble` is the most severe health problem.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -64,21 +65,21 @@ impl<R: Monitored> Monitored for Served<R> {
 }
 
 impl Monitoring {
-    /// As [`Monitoring::start`], for a role behind a server. If the configuration wants metrics, `server` also measures
-    /// how long its requests take.
+    /// Starts the metrics and health endpoint on `port` for `role`, and makes `server` measure how long its requests
+    /// take. `node` identifies this server in the metrics. Returns `None` if the configuration disables the endpoint.
     ///
     /// # Errors
     /// As [`Monitoring::start`].
     pub fn of_server<S: Service, R: Monitored>(
         server: &Server<S>,
         role: &Arc<R>,
-        keys: &MonitoringKeys,
+        config: &MonitoringKeys,
         port: u16,
         node: Node,
     ) -> Result<Option<Self>, MonitoringError> {
         let latencies = Arc::new(Latencies::default());
         let served = Served::new(role, latencies.clone());
-        let monitoring = Self::start_with(keys, (port, server.tls()), node, served)?;
+        let monitoring = Self::start_with(config, (port, server.tls()), node, served)?;
         if monitoring.is_some() {
             server.measure(latencies);
         }
@@ -87,7 +88,7 @@ impl Monitoring {
 }
 
 impl Series<'_> {
-    /// Writes how long the requests of a server took, under the name of RocketMQ 5.x.
+    /// Writes the histograms of request latencies, under the metric name that RocketMQ 5.x uses.
     ///
     /// # Errors
     /// Writing failed.
