@@ -1,5 +1,6 @@
-//! `ActiveFilter`: the run-time state of a filter that a consumer group uses for a topic. It holds the compiled code (a
-//! WebAssembly module or an expression), the sandbox instance, statistics, and the backoff after a timeout.
+//! `ActiveFilter`: the filter server's run-time state of a filter that a consumer group uses for a topic. It holds the
+//! compiled code (a WebAssembly module or an expression), the sandbox instance, statistics, and the backoff after a
+//! timeout. A *batch* is the messages of one pull, which are evaluated together.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,9 +16,10 @@ use parking_lot::Mutex;
 use crate::evaluator::{Evaluator, FilterCode};
 use crate::statistics::{BatchCounts, Statistics};
 
-/// The first and the longest pause of a filter that has timed out. The pause doubles each time.
+/// The (initial, maximum) backoff, during which a filter that has timed out is not run. It doubles with each timeout.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// A filter is considered fast after this many consecutive batches that each took less than this time.
+/// (count, duration): a filter is considered fast after `count` consecutive batches that each took less than
+/// `duration`.
 const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
@@ -52,12 +54,14 @@ struct BackOff {
 struct FailedMessage {
     offset: i64,
     failed_at: Instant,
+    /// Whether the pull before it failed at the same offset.
     is_repeated: bool,
 }
 
 /// A filter in use.
 pub(crate) struct ActiveFilter {
     pub(crate) key: FilterKey,
+    /// The filter's name. RocketMQ's protocol calls it a class name, since its filters are Java classes.
     pub(crate) class_name: Arc<str>,
     /// The parameters of a filter that an operator has deployed. `None` if a consumer has uploaded the filter.
     pub(crate) deployment: Option<Arc<Deployment>>,
@@ -71,7 +75,7 @@ pub(crate) struct ActiveFilter {
     /// The number of consecutive fast batches.
     fast_streak: AtomicU32,
     /// The ratio of evaluated to kept messages in the last batch.
-    read_per_kept: AtomicU32,
+    evaluated_per_kept: AtomicU32,
 }
 
 impl ActiveFilter {
@@ -88,19 +92,19 @@ impl ActiveFilter {
             back_off: Mutex::default(),
             failed_messages: Mutex::default(),
             fast_streak: AtomicU32::new(0),
-            read_per_kept: AtomicU32::new(1),
+            evaluated_per_kept: AtomicU32::new(1),
         }
     }
 
     /// A copy for a test run, with its own instance, statistics and backoff.
-    pub(crate) fn for_trial(&self) -> Self {
+    pub(crate) fn clone_for_test_run(&self) -> Self {
         Self {
             deployment: self.deployment.clone(),
             ..Self::new(self.key.clone(), self.class_name.clone(), self.code.clone())
         }
     }
 
-    /// SHA-256 of the upload.
+    /// SHA-256 of the filter's code as it was uploaded.
     pub(crate) fn hash(&self) -> FilterHash {
         self.code.hash()
     }
@@ -120,9 +124,9 @@ impl ActiveFilter {
             FilterCode::Module(module) => module,
             FilterCode::Expression(expression) => return Ok(Evaluator::Expression(expression)),
         };
-        // Drop the old instance first, because it counts towards the limits for the new one.
-        let old = slot.take().filter(|instance| !instance.is_spent());
-        let instance = match old {
+        // Drop an unusable instance before creating its replacement, because it counts towards the engine's limits.
+        let reusable = slot.take().filter(|instance| !instance.is_spent());
+        let instance = match reusable {
             Some(instance) => instance,
             None => {
                 let context = FilterContext {
@@ -162,7 +166,7 @@ impl ActiveFilter {
         *self.back_off.lock() = BackOff::default();
     }
 
-    /// Records the queue offset at which a batch failed, or that it did not.
+    /// Records the outcome of a batch: the queue offset at which it failed, or `None` if it succeeded.
     pub(crate) fn record_batch_end(&self, queue_id: i32, failed_offset: Option<i64>) {
         let mut failed_messages = self.failed_messages.lock();
         let before = failed_messages.remove(&queue_id);
@@ -197,18 +201,20 @@ impl ActiveFilter {
         self.fast_streak.store(streak, Ordering::Relaxed);
     }
 
-    /// Records that a batch has kept `kept` of `decided` messages.
-    pub(crate) fn record_selectivity(&self, kept: u64, decided: u64) {
-        let ratio = u32::try_from(decided / kept.max(1)).unwrap_or(u32::MAX);
-        self.read_per_kept.store(ratio.max(1), Ordering::Relaxed);
+    /// Records that the filter has kept `kept` of a batch's `evaluated` messages.
+    pub(crate) fn record_selectivity(&self, kept: u64, evaluated: u64) {
+        let ratio = u32::try_from(evaluated / kept.max(1)).unwrap_or(u32::MAX);
+        self.evaluated_per_kept
+            .store(ratio.max(1), Ordering::Relaxed);
     }
 
     /// Estimates how many messages must be read for the filter to keep `count`.
     pub(crate) fn estimate_reads_for(&self, count: u32) -> u32 {
-        count.saturating_mul(self.read_per_kept.load(Ordering::Relaxed))
+        count.saturating_mul(self.evaluated_per_kept.load(Ordering::Relaxed))
     }
 
-    /// Whether the recent batches were all fast, so that the filter may run on the connection's task.
+    /// Whether the recent batches were all fast, so that the filter may run inline on the connection's async task
+    /// instead of on a filter thread.
     pub(crate) fn is_fast(&self) -> bool {
         self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
     }
@@ -247,24 +253,24 @@ impl ActiveFilter {
             .map_or(0, |slot| slot.as_ref().map_or(0, Instance::memory));
         let backs_off = self.remaining_backoff(now).is_some();
         let totals = self.statistics.lock();
-        let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+        let to_i64 = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         FilterStats {
             class_name: self.class_name.to_string(),
             consumer_group: self.key.group.to_string(),
-            dropped: number(totals.dropped),
-            failed: number(totals.failed),
-            failures_in_a_row: number(totals.failures_in_a_row),
+            dropped: to_i64(totals.dropped),
+            failed: to_i64(totals.failed),
+            failures_in_a_row: to_i64(totals.consecutive_failures),
             hash: self.hash().to_string(),
             last_error: totals.last_error.clone(),
-            matched: number(totals.matched),
-            memory: number(memory as u64),
-            module_size: number(self.code.size() as u64),
-            p50_nanos: number(totals.quantile(0.5)),
-            p99_nanos: number(totals.quantile(0.99)),
-            received: number(totals.received()),
+            matched: to_i64(totals.kept),
+            memory: to_i64(memory as u64),
+            module_size: to_i64(self.code.size() as u64),
+            p50_nanos: to_i64(totals.quantile(0.5)),
+            p99_nanos: to_i64(totals.quantile(0.99)),
+            received: to_i64(totals.received()),
             state: match (
                 backs_off,
-                totals.failures_in_a_row >= FAILING_THRESHOLD || self.blocks_a_queue(now),
+                totals.consecutive_failures >= FAILING_THRESHOLD || self.blocks_a_queue(now),
             ) {
                 (true, _) => "backing off",
                 (_, true) => "failing",
@@ -272,7 +278,7 @@ impl ActiveFilter {
             }
             .to_owned(),
             topic: self.key.topic.to_string(),
-            users: number(uploaders as u64),
+            users: to_i64(uploaders as u64),
         }
     }
 
@@ -396,7 +402,7 @@ mod tests {
         assert_eq!((stats.state.as_str(), stats.users), ("failing", 1));
         assert_eq!(stats.last_error.as_deref(), Some("queue offset 7: why"));
         filter.record_counts(BatchCounts {
-            matched: 1,
+            kept: 1,
             ..BatchCounts::default()
         });
         assert_eq!(filter.stats(1, now).state, "active");
@@ -430,7 +436,7 @@ mod tests {
             filter.log_stats_if_changed(1, now);
             assert!(log.0.lock().is_empty(), "it has seen nothing yet");
             filter.record_counts(BatchCounts {
-                matched: 2,
+                kept: 2,
                 dropped: 5,
                 failed: 1,
                 trailing_failures: 1,

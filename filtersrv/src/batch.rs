@@ -1,5 +1,7 @@
-//! Passes the messages of a pull through a filter. Each filter processes one batch at a time, within a time limit.
-//! Kept messages are slices of the broker's answer, byte for byte.
+//! The filter server's core: passes a batch of messages pulled from a broker through a filter, which is a WebAssembly
+//! module or an expression. Each message is *decided* (kept or dropped), or left *undecided* for a later batch if a
+//! limit is reached. Each filter processes one batch at a time. Kept messages are unmodified slices of the broker's
+//! answer.
 //!
 //! Filters run on a limited pool of blocking threads. But handing a batch to another thread and back takes many times
 //! longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's task, with a
@@ -31,8 +33,8 @@ const INLINE_LIMITS: TimeLimits = TimeLimits {
 /// Time limits of a batch.
 #[derive(Debug, Clone, Copy)]
 struct TimeLimits {
-    /// Processor time for a message. If it takes longer, it is left undecided. `None`: the engine's limit applies,
-    /// and exceeding it is a failure.
+    /// CPU time limit for one message; a slower message is left undecided. With `None`, the WebAssembly engine's own
+    /// limit applies, and exceeding that is a filter failure.
     message: Option<Duration>,
     /// Time for all messages. The remaining ones are left undecided.
     batch: Duration,
@@ -42,7 +44,7 @@ struct TimeLimits {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BatchEnd {
     /// Every message is decided.
-    All,
+    AllDecided,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
     /// The filter failed on the message at this queue offset and the policy is `fail`, or the filter does not start.
@@ -51,7 +53,7 @@ pub(crate) enum BatchEnd {
         offset: i64,
         /// The error text.
         reason: String,
-        /// Whether the filter has seen the message.
+        /// False if the filter could not be started, so that the message is not to blame.
         has_started: bool,
     },
     /// The broker's answer has bytes that are not a valid record.
@@ -68,14 +70,14 @@ pub(crate) enum BatchEnd {
 pub(crate) struct BatchResult {
     /// The kept records. Adjacent records are one slice.
     pub(crate) kept: Vec<Bytes>,
-    /// For each message before the end, `1` if it is kept and `0` if not.
+    /// One character for each decided message: `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
     /// Counts the values whose type did not fit a filter expression. Empty for a WebAssembly module.
     pub(crate) mismatches: MismatchCounter,
     /// How the batch ended.
     pub(crate) end: BatchEnd,
-    /// Whether the batch made progress or failed. False only if it left even its first message undecided.
-    decided: bool,
+    /// Whether the batch decided a message or failed. False only if even its first message is undecided.
+    has_outcome: bool,
 }
 
 /// Runs batches.
@@ -99,16 +101,16 @@ impl BatchRunner {
         }
     }
 
-    /// Passes the records in `body` through a filter. Waits first for the filter, then for a thread, so that batches
-    /// that wait for a slow filter do not occupy threads. The batch ends when it has kept `max_kept` messages.
+    /// Passes the records in `body` through a filter, until `max_kept` are kept. Takes the filter's lock before a
+    /// thread permit, so that batches queued behind a slow filter do not occupy threads.
     pub(crate) async fn run(
         &self,
         filter: &Arc<ActiveFilter>,
         body: Bytes,
         max_kept: u64,
     ) -> Result<BatchResult, String> {
-        // For a filter that an operator has deployed, the broker applies the error policy, so every failure is reported
-        // to it.
+        // A filter is either registered by a consumer or deployed by an operator. For a deployed filter the broker
+        // applies the error policy, so use `Fail` to report every failure to it.
         let policy = filter
             .deployment
             .as_ref()
@@ -116,7 +118,7 @@ impl BatchRunner {
         let mut slot = filter.slot().clone().lock_owned().await;
         if filter.is_fast() {
             let batch = run_batch(filter, &mut slot, (&body, max_kept), policy, INLINE_LIMITS);
-            if batch.decided {
+            if batch.has_outcome {
                 return Ok(batch);
             }
         }
@@ -196,11 +198,12 @@ fn run_batch(
         max_kept - progress.remaining,
         progress.verdicts.len() as u64,
     );
-    // Drop a used-up instance now, because it may hold much memory after a large body.
+    // If the instance cannot be reused (it is "spent"), drop it now, because it may hold much memory after a large
+    // body.
     slot.take_if(|instance| instance.is_spent());
-    let decided = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
+    let has_outcome = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
     // Remember for this queue where the filter failed, if it did. Repeated failures at one offset show a blocked queue.
-    if decided && let Some(Ok(first)) = split_records(body.clone()).next() {
+    if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
         } else {
@@ -215,7 +218,7 @@ fn run_batch(
         verdicts: progress.verdicts,
         mismatches: progress.mismatches,
         end,
-        decided,
+        has_outcome,
     }
 }
 
@@ -259,13 +262,14 @@ fn evaluate_records(
                 return BatchEnd::Undecided(view.queue_offset());
             }
             if progress.remaining == 0 {
-                // Enough messages are kept. No timeout occurred, so clear the backoff of earlier timeouts.
+                // Enough messages are kept. The batch had no timeout, so reset the backoff with which a filter is
+                // paused after timeouts.
                 filter.reset_backoff();
                 return BatchEnd::Undecided(view.queue_offset());
             }
             // `limits.message` is set only when running inline. A slow message is then no failure, but is left for the
             // thread pool.
-            if limits.message.is_some() && evaluator.may_overrun(view) {
+            if limits.message.is_some() && evaluator.may_be_too_slow_inline(view) {
                 return BatchEnd::Undecided(view.queue_offset());
             }
             let verdict = evaluator.keeps(view, &mut progress.mismatches);
@@ -279,22 +283,27 @@ fn evaluate_records(
                 .nanos
                 .push(now.duration_since(message_start).as_nanos() as u64);
             message_start = now;
-            let end = position + view.size();
-            if let Some(end) =
-                record_verdict(filter, progress, view, (position, end), verdict, policy)
-            {
-                return end;
+            let record_end = position + view.size();
+            if let Some(batch_end) = record_verdict(
+                filter,
+                progress,
+                view,
+                (position, record_end),
+                verdict,
+                policy,
+            ) {
+                return batch_end;
             }
             next_offset = Some(view.queue_offset().saturating_add(1));
-            position = end;
+            position = record_end;
             next = records.next();
-            if evaluator.is_spent() {
+            if evaluator.needs_new_instance() {
                 break;
             }
         }
     }
     filter.reset_backoff();
-    BatchEnd::All
+    BatchEnd::AllDecided
 }
 
 /// Counts the decision about a message. Returns how the batch ends, if it ends here.
@@ -310,7 +319,7 @@ fn record_verdict(
         Ok(keep) => {
             progress.counts.trailing_failures = 0;
             if keep {
-                progress.counts.matched += 1;
+                progress.counts.kept += 1;
                 progress.keep(begin, end);
             } else {
                 progress.counts.dropped += 1;
@@ -351,7 +360,8 @@ fn record_verdict(
     timed_out.then(|| BatchEnd::Undecided(offset.saturating_add(1)))
 }
 
-/// Without an instance no message can be decided, so the pull fails, whatever the policy.
+/// Ends the batch because no filter instance could be started. This is a failure under every error policy, since no
+/// message can be decided.
 fn handle_start_failure(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,

@@ -46,21 +46,24 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let started_at = Instant::now();
     let config = load_config(arguments)?;
+    // If an option asks for the configuration, print it and exit.
     if arguments.options.prints(&config) {
         return Ok(());
     }
     if arguments.test {
-        return arguments.options.test(&config, || check(&config.get()));
+        return arguments
+            .options
+            .test(&config, || check_startup(&config.get()));
     }
     let _logging = logging::init(&config.get().logging, "filtersrv").map_err(error_text)?;
     arguments.options.announce_file();
     program::warn_and_raise_limits(&config);
-    let blocking = config.get().threads() + 8;
-    program::block_on("filtersrv", blocking, serve(&config, started_at))
+    let blocking_threads = config.get().threads() + 8;
+    program::block_on("filtersrv", blocking_threads, serve(&config, started_at))
 }
 
 /// Implements `-t`: reports what would make startup fail, without starting or writing anything.
-fn check(settings: &FiltersrvConfig) -> Result<(), String> {
+fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
     settings
         .logging
         .folder
@@ -83,7 +86,8 @@ fn check(settings: &FiltersrvConfig) -> Result<(), String> {
 
 fn load_config(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     let mut sources = arguments.options.sources()?;
-    // The list is only displayed, not used: the broker registers this filter server with the name servers.
+    // The name server list is only displayed. The filter server does not need it, because its broker registers it with
+    // the name servers.
     let name_servers = arguments.options.namesrv_addr.clone();
     if let Some(list) = name_servers.or_else(names::from_environment) {
         sources.set_key("namesrvAddr", &list);

@@ -25,8 +25,9 @@ const MAX_RECENT_BYTES: usize = 32 << 20;
 #[derive(Debug, Default)]
 struct Compilations {
     in_flight: HashMap<FilterHash, watch::Receiver<Option<CompileResult>>>,
-    /// An LRU cache of results, newest last. Without it a module would be freed between its deployment and its
-    /// attachment to a group, or while that group is idle.
+    /// An LRU cache of results, newest last. The engine keeps a compiled module only while something uses it. Without
+    /// this cache, a module would be freed between its upload and its first use by a consumer group, or while that
+    /// group is idle.
     recent: VecDeque<(FilterHash, CompileResult)>,
 }
 
@@ -78,12 +79,12 @@ pub(crate) struct Compiler {
     compilations: Arc<Mutex<Compilations>>,
     small_jobs: mpsc::Sender<Job>,
     large_jobs: mpsc::Sender<Job>,
-    limit: usize,
+    max_in_flight: usize,
 }
 
 impl Compiler {
     /// Starts the threads.
-    pub(crate) fn start(engine: Engine, limit: usize) -> std::io::Result<Self> {
+    pub(crate) fn start(engine: Engine, max_in_flight: usize) -> std::io::Result<Self> {
         let compilations = Arc::new(Mutex::default());
         let start_thread = || {
             let (jobs, waiting) = mpsc::channel();
@@ -102,7 +103,7 @@ impl Compiler {
             large_jobs: start_thread()?,
             engine,
             compilations,
-            limit,
+            max_in_flight,
         })
     }
 
@@ -127,7 +128,7 @@ impl Compiler {
         if let Some(receiver) = in_flight.get(&hash) {
             return Ok(Compilation::Waiting(receiver.clone()));
         }
-        if in_flight.len() >= self.limit {
+        if in_flight.len() >= self.max_in_flight {
             return Err(CompilerBusy(in_flight.len()));
         }
         let (done, receiver) = watch::channel(None);
@@ -153,7 +154,8 @@ fn run_job(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
     });
     let mut compilations = compilations.lock();
     compilations.in_flight.remove(&job.hash);
-    // An error may be temporary. It is cached only if nobody waits for it, and only until the next request takes it.
+    // Cache every success. An error may be temporary, so cache it only if no requester is left to receive it. The next
+    // request for the module then takes it out of the cache.
     if compiled.is_ok() || job.done.is_closed() {
         compilations.cache(job.hash, compiled.clone());
     }

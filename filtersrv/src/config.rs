@@ -1,5 +1,12 @@
 //! The configuration keys of the filter server, which runs WebAssembly message filters beside a broker. Keys have
 //! RocketMQ's names where RocketMQ has them.
+//!
+//! A consumer uploads its filter, or names one in an HTTP repository (RocketMQ's "repertory"). A *deployed* filter is
+//! instead attached to a consumer group by an operator. A *module* is a filter's code, and an *instance* is a running
+//! copy of a module. *Stock* clients are RocketMQ's own.
+//!
+//! A key is declared as `field: type = default, "name in the file", options`. In defaults, `memory::at_most(bytes, n)`
+//! caps `bytes` at 1/n of the available memory.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -155,8 +162,8 @@ minimq_common::config! {
 /// What happens to a message on which the filter fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorPolicy {
-    /// The pull returns what was decided before this message. A pull that starts with this message is refused with
-    /// the reason.
+    /// The pull returns the matches that precede this message. A pull that starts with this message is refused with the
+    /// filter's error.
     Fail,
     /// The message is delivered.
     Pass,
@@ -166,7 +173,7 @@ pub enum ErrorPolicy {
 
 #[doc(hidden)]
 impl FiltersrvConfig {
-    /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
+    /// Validates and normalizes the loaded keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///
     /// # Errors
     /// The first value that is wrong.
@@ -199,8 +206,8 @@ impl FiltersrvConfig {
             ));
         }
         let url = config.filter_class_repertory_url.trim();
-        let http = url.starts_with("http://") || url.starts_with("https://");
-        if !(http || url.is_empty() && config.client_upload_filter_class_enable) {
+        let is_http_url = url.starts_with("http://") || url.starts_with("https://");
+        if !(is_http_url || url.is_empty() && config.client_upload_filter_class_enable) {
             return Err(Invalid::new(
                 "filterClassRepertoryUrl",
                 "a URL that begins with http:// or https:// (clientUploadFilterClassEnable=false needs one)",
@@ -257,6 +264,7 @@ impl FiltersrvConfig {
         Limits {
             connections: self.max_connections,
             idle: Duration::from_secs(self.server_channel_max_idle_time_seconds.into()),
+            // Totals over all connections: bytes of partly received frames, and bytes waiting to be written.
             begun_bytes_all: memory::at_most(128 << 20, 4),
             outbox_bytes_all: memory::at_most(512 << 20, 4),
             ..Limits::default()
@@ -313,7 +321,7 @@ impl FiltersrvConfig {
         }))
     }
 
-    /// Limits of the engine.
+    /// The limits of the WebAssembly engine.
     pub fn engine(&self) -> EngineConfig {
         let bytes = |size: ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
         EngineConfig {

@@ -24,10 +24,12 @@ use crate::handler::not_supported;
 use crate::state::State;
 use crate::upload::hash_of;
 
+/// The error for a filter whose own start code has failed. The numbers are the error codes that a filter gets when it
+/// reads a parameter.
 const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stands for a missing one, -3 for one that is no number)";
 
-/// A broker fails the deployment if it has no answer after 12 s. The other 2 s are for transferring a large module on a
-/// busy machine.
+/// The longest wait for a compilation. The broker gives up after 12 s, which leaves 2 s for transferring a large module
+/// on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
 /// A deployment waits this multiple of `filterCompileWait`, because the admin tools of earlier releases do not retry.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
@@ -102,7 +104,8 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
             topic: attachment.topic.as_str().into(),
             group: attachment.group.as_str().into(),
         };
-        // The name goes into metrics, which everybody may read, and an expression may hold a secret.
+        // Name a filter expression by its attachment's name, never by its text. The name appears in metrics, which
+        // everybody may read, and the text may hold a secret.
         let name = attachment
             .expression()
             .map_or_else(|| attachment.filter(), |_| attachment.name.clone());
@@ -140,9 +143,10 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         // This code makes the broker load the filter again.
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
-    // A dry run uses a copy, so that it neither counts in the filter's statistics nor pauses it.
+    // A dry run uses a copy of the filter, so that it does not change the real filter's statistics or trigger its
+    // backoff after failures.
     if command.ext.contains(DRY_RUN) {
-        filter = Arc::new(filter.for_trial());
+        filter = Arc::new(filter.clone_for_test_run());
     }
     if let Some(reason) = filter.backoff_reason() {
         return Err(reason);
@@ -158,15 +162,16 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         .batches
         .run(&filter, command.body.clone(), max_kept)
         .await?;
-    // `has_started` means that the filter ran and failed on a message. The broker applies its error policy to that
-    // message.
+    // If the filter ran (`has_started`) and failed on a message, report the failure along with the verdicts so far. The
+    // broker then applies the attachment's error policy to that message.
     let failure = match batch.end {
         BatchEnd::Failed {
             reason,
             has_started: true,
             ..
         } => Some(reason),
-        // Fail the whole request, so that the broker's error policy cannot pass a message that the filter has not seen.
+        // The filter has seen no message at all. Fail the whole request: a per-message failure could make the error
+        // policy deliver a message that was never filtered.
         BatchEnd::Failed { reason, .. } | BatchEnd::Corrupt { reason, .. }
             if batch.verdicts.is_empty() =>
         {
@@ -178,7 +183,7 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         verdicts: &batch.verdicts,
         failure: failure.as_deref(),
     };
-    let lines = filter
+    let log_lines = filter
         .deployment
         .iter()
         .flat_map(|deployment| deployment.take_lines());
@@ -194,5 +199,5 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
             &String::from_utf8_lossy(&report.to_wire()),
         );
     }
-    Ok(answer.with_body(Vec::from_iter(lines).join("\n")))
+    Ok(answer.with_body(Vec::from_iter(log_lines).join("\n")))
 }

@@ -11,7 +11,8 @@ use minimq_protocol::internal::sql::{
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
 
-/// Largest record whose body an expression reads under a short time limit.
+/// The largest record whose body an expression may read inline, on the async task. Larger records are left to the
+/// thread pool.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 
 /// The compiled form of a filter.
@@ -82,6 +83,7 @@ impl EvaluationError {
 
 /// A filter that is ready for a sequence of messages.
 pub(crate) enum Evaluator<'f> {
+    /// A sandbox instance of the module.
     Module(Batch<'f>),
     Expression(&'f Expression),
 }
@@ -100,15 +102,15 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Whether evaluating this message could exceed a short time limit. Only an expression can, because a module is
-    /// interrupted at the limit.
-    pub(crate) fn may_overrun(&self, message: &MessageView) -> bool {
+    /// Whether evaluating this message could take too long to run inline. Always false for a module, which is
+    /// interrupted at its time limit; an expression cannot be interrupted.
+    pub(crate) fn may_be_too_slow_inline(&self, message: &MessageView) -> bool {
         matches!(self, Self::Expression(expression) if expression.compiled.reads_bodies())
             && (message.size() > MAX_INLINE_RECORD_BYTES || is_compressed(message.sys_flag()))
     }
 
     /// Whether the module's instance must be replaced before the next message.
-    pub(crate) fn is_spent(&self) -> bool {
+    pub(crate) fn needs_new_instance(&self) -> bool {
         matches!(self, Self::Module(batch) if batch.is_spent())
     }
 }

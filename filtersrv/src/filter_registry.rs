@@ -15,7 +15,7 @@ use crate::active_filter::{ActiveFilter, FilterKey};
 /// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long does not count when one
 /// is chosen for a connection without an upload.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
-/// An instance that is unused for this long is dropped.
+/// A filter's WebAssembly instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One filter of a topic and group.
@@ -34,7 +34,7 @@ struct GroupFilters {
     /// In repository mode: the registered class name.
     class_name: Option<Arc<str>>,
     /// Why the last upload failed.
-    refusal: Option<String>,
+    last_error: Option<String>,
     used_at: Instant,
 }
 
@@ -118,7 +118,7 @@ impl FilterRegistry {
         }
         bind_to_connection(&mut self.connections, info, &upload.filter);
         entry.uploads.push(upload);
-        entry.refusal = None;
+        entry.last_error = None;
         entry.used_at = now;
         true
     }
@@ -158,7 +158,7 @@ impl FilterRegistry {
             uploaded_at: now,
             used_at: now,
         });
-        entry.refusal = None;
+        entry.last_error = None;
         entry.used_at = now;
         Ok(())
     }
@@ -199,10 +199,10 @@ impl FilterRegistry {
     /// Remembers why an upload failed. Filters in use stay in use.
     pub(crate) fn record_refusal(&mut self, key: &FilterKey, reason: String, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.refusal = Some(reason);
+            entry.last_error = Some(reason);
         } else if self.entries.len() < self.limit {
             let mut entry = GroupFilters::new(now);
-            entry.refusal = Some(reason);
+            entry.last_error = Some(reason);
             self.entries.insert(key.clone(), entry);
         }
     }
@@ -241,8 +241,8 @@ impl FilterRegistry {
         classes
     }
 
-    /// Chooses the filter for a pull on this connection: the one uploaded on it, or else the latest one if the whole
-    /// group has recently uploaded the same.
+    /// Chooses the filter for a pull: the one that this connection has uploaded. If it has uploaded none, the group's
+    /// latest filter is used, provided that no different one was uploaded recently.
     pub(crate) fn choose(
         &mut self,
         connection: u64,
@@ -276,9 +276,9 @@ impl FilterRegistry {
                 newest
             }
             (None, None) if entry.class_name.is_some() => {
-                return FilterChoice::NotFetched(entry.refusal.clone());
+                return FilterChoice::NotFetched(entry.last_error.clone());
             }
-            (None, None) => return FilterChoice::None(entry.refusal.clone()),
+            (None, None) => return FilterChoice::None(entry.last_error.clone()),
         };
         for upload in &mut entry.uploads {
             if Arc::ptr_eq(&upload.filter, &chosen) {
@@ -299,7 +299,7 @@ impl FilterRegistry {
         self.connections.remove(&connection);
     }
 
-    /// Removes filters that were unused for `expiry`, and drops instances that are not needed now.
+    /// Removes and returns the filters that were unused for `expiry`. Also drops idle WebAssembly instances.
     pub(crate) fn expire(&mut self, expiry: Duration, now: Instant) -> Vec<Arc<ActiveFilter>> {
         let mut expired = Vec::new();
         for entry in self.entries.values_mut() {
@@ -319,7 +319,11 @@ impl FilterRegistry {
             !entry.uploads.is_empty() || now.saturating_duration_since(entry.used_at) < expiry
         });
         for uploads in self.connections.values_mut() {
-            uploads.retain(|_, filter| !expired.iter().any(|g| Arc::ptr_eq(g, filter)));
+            uploads.retain(|_, filter| {
+                !expired
+                    .iter()
+                    .any(|expired_filter| Arc::ptr_eq(expired_filter, filter))
+            });
         }
         self.connections.retain(|_, uploads| !uploads.is_empty());
         expired
@@ -365,7 +369,7 @@ impl GroupFilters {
         Self {
             uploads: Vec::new(),
             class_name: None,
-            refusal: None,
+            last_error: None,
             used_at: now,
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Limits for open pulls.
+/// Limits on the pulls in flight and their bytes, for each group and in total.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FlowLimits {
     pub(crate) pulls_per_group: usize,
@@ -51,7 +51,7 @@ impl FlowControl {
         })
     }
 
-    /// The number of open pulls.
+    /// The number of pulls in flight.
     pub(crate) fn pulls(&self) -> usize {
         self.usages.lock().all.pulls
     }
@@ -63,14 +63,14 @@ impl FlowControl {
     pub(crate) fn try_acquire(self: &Arc<Self>, group: &Arc<str>) -> Result<PullPermit, String> {
         let mut usages = self.usages.lock();
         if usages.all.pulls >= self.limits.pulls {
-            return Err(overload(&format!(
+            return Err(overload_remark(&format!(
                 "{} pulls are under way",
                 usages.all.pulls
             )));
         }
         let usage = usages.groups.entry(group.clone()).or_default();
         if usage.pulls >= self.limits.pulls_per_group {
-            return Err(overload(&format!(
+            return Err(overload_remark(&format!(
                 "{} pulls of group {group} are under way",
                 usage.pulls
             )));
@@ -100,7 +100,7 @@ impl FlowControl {
     }
 }
 
-fn overload(what: &str) -> String {
+fn overload_remark(what: &str) -> String {
     format!("[OVERLOAD]system busy: {what}, that is the limit; try again later")
 }
 
@@ -115,15 +115,16 @@ impl PullPermit {
         let total_bytes = usages.all.bytes - self.bytes;
         let usage = usages.groups.entry(self.group.clone()).or_default();
         let group_bytes = usage.bytes - self.bytes;
-        // If nothing else is open, an answer of any size is accepted. Otherwise it could never be delivered.
+        // If no other pull holds any bytes, accept any size. Otherwise a batch above the limit could never be
+        // delivered.
         let fits = |held: usize, limit| held == 0 || held.saturating_add(bytes) <= limit;
         let refused = if !fits(group_bytes, limits.bytes_per_group) {
-            Some(overload(&format!(
+            Some(overload_remark(&format!(
                 "{group_bytes} bytes of group {} wait to be filtered or taken",
                 self.group
             )))
         } else if !fits(total_bytes, limits.bytes) {
-            Some(overload(&format!(
+            Some(overload_remark(&format!(
                 "{total_bytes} bytes wait to be filtered or taken"
             )))
         } else {

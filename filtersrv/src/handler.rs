@@ -1,5 +1,5 @@
-//! The filter server's request dispatcher: checks access, then handles a pull, a filter upload or a request for
-//! statistics.
+//! The request dispatcher of the filter server, a process beside a broker that filters messages for consumers. It
+//! checks access, then handles a pull, a filter upload or a request for statistics.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ impl Service for Handler {
         answers: &mut Answers<'_>,
     ) {
         let state = &self.0;
-        // A proxy's gateway relays outside clients. Without access control here, they could read a protected broker's
-        // messages through this server.
+        // Refuse a client that a proxy relays from outside (its "gateway") if the broker has access control and this
+        // server has none. The client could otherwise read the broker's messages through this server's account.
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()
@@ -65,7 +65,8 @@ impl Service for Handler {
             request::REGISTER_MESSAGE_FILTER_CLASS => upload::upload(state, &command, answers),
             request::GET_FILTER_STATS => {
                 let mut stats = state.statistics();
-                // The last error of a filter may quote a message.
+                // Show only filters whose group and topic the caller may read, because a filter's last error may quote
+                // a message.
                 stats.filters.retain(|filter| {
                     rights
                         .may_list(AccessLevel::Read.on_both(&filter.consumer_group, &filter.topic))
@@ -106,8 +107,8 @@ fn check_access(
     let Some(access) = &state.access else {
         return Ok(Rights::UNLIMITED);
     };
-    // The broker writes the users file, and a change must apply here as soon as the broker has confirmed it. Reloading
-    // only before a refusal would miss revocations.
+    // This server reads the users file that the broker writes. Check it for changes on every request, so that a
+    // revocation applies here as soon as the broker has confirmed it.
     reload_changed_users(access);
     let source = source_of(connection);
     let request = Request {

@@ -1,4 +1,5 @@
-//! Metrics and health of a filter server.
+//! The readiness check, health problems and Prometheus metrics of a filter server, which runs consumers' message
+//! filters.
 
 use std::fmt;
 
@@ -21,6 +22,7 @@ impl Monitored for State {
         Trouble::readiness(Trouble::worst_of(&self.problems()))
     }
 
+    /// Collects the current errors, each of which makes the server not ready, and the security warnings.
     fn problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         let stopping = self
@@ -43,6 +45,7 @@ impl Monitored for State {
         problems
     }
 
+    /// Writes the metrics: first those of the whole server, then those of each filter.
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let stats = self.statistics();
         for (name, help, value) in [

@@ -1,6 +1,9 @@
 //! The filter server's handler of consumers' pull requests. Each pull is forwarded to the broker, the returned messages
 //! run through the consumer's filter, and the consumer gets those that the filter keeps. If it keeps none, the server
-//! pulls again.
+//! pulls again; each pull from the broker is a *round*.
+//!
+//! Consumers upload their filters to this server with a separate request, unless the server is configured to fetch them
+//! from a repository.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,25 +38,25 @@ const MAX_ROUNDS_TIME: Duration = Duration::from_millis(500);
 const MAX_PULL_MESSAGES: u32 = 1024;
 /// How long to wait for the broker's answer, in addition to the time for which it may hold the pull.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a pull without a filter waits for an upload.
+/// How long a pull waits for its filter to be uploaded.
 const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The content of a pull, copied from the read buffer.
 #[derive(Debug)]
 struct Pull {
     key: FilterKey,
-    connection: u64,
+    connection_id: u64,
     /// The consumer's account, whose quota the broker applies.
     account: Option<String>,
     /// The consumer accepts only a filter that was uploaded on its own connection.
-    own_filter: bool,
+    requires_own_filter: bool,
     queue_id: i32,
     offset: i64,
     count: u32,
     /// How long the broker may hold the pull as a long poll.
-    suspend: Duration,
+    long_poll_time: Duration,
     /// The offset to commit for the group.
-    commit: Option<i64>,
+    commit_offset: Option<i64>,
     sub_version: i64,
 }
 
@@ -84,14 +87,14 @@ impl Answer {
 /// The progress of a pull: its first offset, the next offset to read, and the queue's bounds as the broker last
 /// reported them.
 #[derive(Debug)]
-struct Offsets {
+struct PullProgress {
     begin: i64,
     next: i64,
     min: i64,
     max: i64,
 }
 
-impl Offsets {
+impl PullProgress {
     fn progressed(&self) -> bool {
         self.next > self.begin
     }
@@ -118,7 +121,7 @@ impl Offsets {
 
     /// Returns `failed`, unless the filter has already dropped messages. The consumer is then told to pull again from
     /// the offset after them, so that the progress is not lost.
-    fn or_progress(&self, failed: Answer) -> Answer {
+    fn retry_if_progressed_or(&self, failed: Answer) -> Answer {
         if self.progressed() {
             self.retry_immediately()
         } else {
@@ -189,7 +192,7 @@ fn truncate_to_permitted(rights: &Rights, topic: &str, mut answer: Answer) -> An
     answer
 }
 
-fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, String> {
+fn parse(command: &Command, connection_id: u64, rights: &Rights) -> Result<Pull, String> {
     let header: PullMessageRequest<'_> = command.header().map_err(|error| error.to_string())?;
     if header.queue_offset < 0 {
         return Err(format!(
@@ -204,7 +207,7 @@ fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, St
         ));
     }
     let has = |bit| pull_flag::has(header.sys_flag, bit);
-    let suspend = if has(pull_flag::SUSPEND) {
+    let long_poll_time = if has(pull_flag::SUSPEND) {
         header.suspend_timeout_millis.max(0) as u64
     } else {
         0
@@ -214,21 +217,21 @@ fn parse(command: &Command, connection: u64, rights: &Rights) -> Result<Pull, St
             topic: header.topic.into(),
             group: header.consumer_group.into(),
         },
-        connection,
+        connection_id,
         account: rights.caller().map(|caller| caller.name().to_owned()),
-        own_filter: command.ext.get(OWN_FILTER) == Some("true"),
+        requires_own_filter: command.ext.get(OWN_FILTER) == Some("true"),
         queue_id: header.queue_id,
         offset: header.queue_offset,
         count: header.max_msg_nums.unsigned_abs(),
-        suspend: Duration::from_millis(suspend).min(MAX_LONG_POLL),
-        commit: has(pull_flag::COMMIT_OFFSET).then_some(header.commit_offset),
+        long_poll_time: Duration::from_millis(long_poll_time).min(MAX_LONG_POLL),
+        commit_offset: has(pull_flag::COMMIT_OFFSET).then_some(header.commit_offset),
         sub_version: header.sub_version,
     })
 }
 
 fn respond(responder: Responder, mut answer: Answer, permit: PullPermit) {
-    // All records are slices of one buffer, which is freed when the last of them is written. So it is enough to track
-    // one.
+    // Hold the permit until the answer's memory is freed. All records are slices of one buffer, which is freed when the
+    // last of them is written, so attaching the permit to one record is enough.
     if let Some(largest) = answer.records.iter_mut().max_by_key(|part| part.len()) {
         *largest = permit.release_when_sent(std::mem::take(largest));
     }
@@ -248,8 +251,8 @@ async fn serve(state: &State, pull: Pull, mut permit: PullPermit) -> (Answer, Pu
     (answer, permit)
 }
 
-/// Returns the filter for this pull. Refuses if the server is stopping or unregistered, or if the filter is missing or
-/// paused.
+/// Returns the filter for this pull. Refuses if the server is stopping or not yet registered with its broker, or if the
+/// filter is missing or backing off.
 async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     if state.stop.is_cancelled() {
         return Err(Answer::error(
@@ -275,23 +278,23 @@ async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, A
 /// Whether the pull must use a filter uploaded on its own connection, and not another member's. That is required in a
 /// broadcasting group.
 async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
-    if pull.own_filter {
+    if pull.requires_own_filter {
         return true;
     }
     // Only consumers in clustering mode commit offsets with a pull.
-    if pull.commit.is_some() {
+    if pull.commit_offset.is_some() {
         return false;
     }
     // If the connection has its own upload, that is used in either mode, so the broker need not be asked.
-    let has_own = !state
+    let has_uploaded = !state
         .registry
         .lock()
-        .lacks_upload(pull.connection, &pull.key);
-    has_own || may_broadcast(state, &pull.key.group).await
+        .lacks_upload(pull.connection_id, &pull.key);
+    has_uploaded || may_broadcast(state, &pull.key.group).await
 }
 
-/// Asks the broker whether the group broadcasts, and assumes so on errors. RocketMQ's consumers report their mode only
-/// to the broker, which they do before each upload.
+/// Asks the broker whether the group broadcasts, and assumes so on errors. Only the broker knows: RocketMQ's consumers
+/// report their mode to it before each filter upload, and never to this server.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,
@@ -324,9 +327,10 @@ async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Ans
         uploaded.as_mut().enable();
         let choice = {
             let mut registry = state.registry.lock();
-            match wants_own && registry.lacks_upload(pull.connection, &pull.key) {
+            match wants_own && registry.lacks_upload(pull.connection_id, &pull.key) {
+                // No filter, and no refused upload whose reason could be reported.
                 true => FilterChoice::None(None),
-                false => registry.choose(pull.connection, &pull.key, Instant::now()),
+                false => registry.choose(pull.connection_id, &pull.key, Instant::now()),
             }
         };
         if let FilterChoice::Filter(filter) = choice {
@@ -368,31 +372,41 @@ async fn pull_until_match(
     filter: &ActiveFilter,
     permit: &mut PullPermit,
 ) -> Answer {
-    let begin = Instant::now();
-    let mut offsets = Offsets {
+    let started = Instant::now();
+    let mut offsets = PullProgress {
         begin: pull.offset,
         next: pull.offset,
         min: 0,
         max: 0,
     };
     for round in 0..MAX_ROUNDS {
-        let elapsed = begin.elapsed();
+        let elapsed = started.elapsed();
         if round > 0 && elapsed >= MAX_ROUNDS_TIME {
             break;
         }
         // Only the first round may use the consumer's full long-poll time.
-        let suspend = if round == 0 {
-            pull.suspend
+        let long_poll_time = if round == 0 {
+            pull.long_poll_time
         } else {
-            pull.suspend.min(MAX_ROUNDS_TIME).saturating_sub(elapsed)
+            pull.long_poll_time
+                .min(MAX_ROUNDS_TIME)
+                .saturating_sub(elapsed)
         };
         let count = filter
             .estimate_reads_for(pull.count)
             .min(MAX_PULL_MESSAGES)
             .max(pull.count);
-        let request = broker_request(state, pull, (offsets.next, count), suspend, round == 0);
+        let request = broker_request(
+            state,
+            pull,
+            (offsets.next, count),
+            long_poll_time,
+            round == 0,
+        );
         let broker = &state.config.connect_which_broker;
-        let call = state.client.call(broker, request, suspend + BROKER_TIMEOUT);
+        let call = state
+            .client
+            .call(broker, request, long_poll_time + BROKER_TIMEOUT);
         let answered = tokio::select! {
             answered = call => answered,
             () = state.stop.cancelled() => return offsets.retry_immediately(),
@@ -400,8 +414,9 @@ async fn pull_until_match(
         let command = match answered {
             Ok(command) => command,
             Err(error) => {
-                return offsets
-                    .or_progress(Answer::error(format!("Pull Callback Exception, {error}")));
+                return offsets.retry_if_progressed_or(Answer::error(format!(
+                    "Pull Callback Exception, {error}"
+                )));
             }
         };
         match handle_broker_answer(state, pull, &command, &mut offsets, permit).await {
@@ -426,22 +441,22 @@ async fn handle_broker_answer(
     state: &State,
     pull: &Pull,
     command: &Command,
-    offsets: &mut Offsets,
+    offsets: &mut PullProgress,
     permit: &mut PullPermit,
 ) -> Step {
     let code = command.code;
-    let known = [
+    let expected_codes = [
         response::SUCCESS,
         response::PULL_NOT_FOUND,
         response::PULL_RETRY_IMMEDIATELY,
         response::PULL_OFFSET_MOVED,
     ];
-    if !known.contains(&code) {
+    if !expected_codes.contains(&code) {
         let failed = Answer::error(format!(
             "Pull Callback Exception, CODE: {code} DESC: {}",
             command.remark()
         ));
-        return Step::Answer(offsets.or_progress(failed));
+        return Step::Answer(offsets.retry_if_progressed_or(failed));
     }
     let header: PullMessageResponse = match command.header() {
         Ok(header) => header,
@@ -449,7 +464,7 @@ async fn handle_broker_answer(
             let failed = Answer::error(format!(
                 "Pull Callback Exception, the broker's answer {code}: {error}"
             ));
-            return Step::Answer(offsets.or_progress(failed));
+            return Step::Answer(offsets.retry_if_progressed_or(failed));
         }
     };
     (offsets.min, offsets.max) = (header.min_offset, header.max_offset);
@@ -464,12 +479,14 @@ async fn handle_broker_answer(
         });
     }
     if let Err(overload) = permit.reserve_bytes(command.body.len()) {
-        return Step::Answer(offsets.or_progress(Answer::refusal(response::SYSTEM_BUSY, overload)));
+        return Step::Answer(
+            offsets.retry_if_progressed_or(Answer::refusal(response::SYSTEM_BUSY, overload)),
+        );
     }
     // Another filter may have been uploaded while the broker held the pull.
     let filter = match filter_for(state, pull).await {
         Ok(filter) => filter,
-        Err(answer) => return Step::Answer(offsets.or_progress(answer)),
+        Err(answer) => return Step::Answer(offsets.retry_if_progressed_or(answer)),
     };
     let batch = match state
         .batches
@@ -478,11 +495,13 @@ async fn handle_broker_answer(
     {
         Ok(batch) => batch,
         Err(reason) => {
-            return Step::Answer(offsets.or_progress(filter_failure(offsets, &pull.key, &reason)));
+            return Step::Answer(
+                offsets.retry_if_progressed_or(filter_failure(offsets, &pull.key, &reason)),
+            );
         }
     };
     let failed = match batch.end {
-        BatchEnd::All => {
+        BatchEnd::AllDecided => {
             offsets.next = header.next_begin_offset;
             None
         }
@@ -512,12 +531,12 @@ async fn handle_broker_answer(
     // Deliver kept messages even after a failure. The next pull then starts at the failed message.
     match failed {
         _ if !batch.kept.is_empty() => Step::Answer(offsets.answer(response::SUCCESS, batch.kept)),
-        Some(failed) => Step::Answer(offsets.or_progress(failed)),
+        Some(failed) => Step::Answer(offsets.retry_if_progressed_or(failed)),
         None => Step::PullAgain,
     }
 }
 
-fn filter_failure(offsets: &Offsets, key: &FilterKey, reason: &str) -> Answer {
+fn filter_failure(offsets: &PullProgress, key: &FilterKey, reason: &str) -> Answer {
     Answer {
         remark: Some(format!("do Message Filter Exception, {key} {reason}")),
         ..offsets.answer(response::SYSTEM_ERROR, Vec::new())
@@ -529,12 +548,15 @@ fn broker_request(
     state: &State,
     pull: &Pull,
     (offset, count): (i64, u32),
-    suspend: Duration,
+    long_poll_time: Duration,
     is_first_round: bool,
 ) -> Command {
     let as_consumer_group = state.config.pull_as_own_group;
-    // Commit the consumer's offset only once, and never for the filter server's shared group.
-    let commit = pull.commit.filter(|_| is_first_round && as_consumer_group);
+    // Commit the consumer's offset only in the first round, and only when pulling in the name of the consumer's group.
+    // Otherwise it would be committed for `FILTERSRV_CONSUMER_GROUP`.
+    let commit = pull
+        .commit_offset
+        .filter(|_| is_first_round && as_consumer_group);
     let header = PullMessageRequest {
         consumer_group: if as_consumer_group {
             &pull.key.group
@@ -546,9 +568,15 @@ fn broker_request(
         queue_offset: offset,
         max_msg_nums: count as i32,
         // The last three flags: has a subscription, no class filter, no lite pull.
-        sys_flag: pull_flag::build(commit.is_some(), !suspend.is_zero(), true, false, false),
+        sys_flag: pull_flag::build(
+            commit.is_some(),
+            !long_poll_time.is_zero(),
+            true,
+            false,
+            false,
+        ),
         commit_offset: commit.unwrap_or(0),
-        suspend_timeout_millis: suspend.as_millis() as i64,
+        suspend_timeout_millis: long_poll_time.as_millis() as i64,
         subscription: Some("*"),
         sub_version: pull.sub_version,
         expression_type: Some("TAG"),

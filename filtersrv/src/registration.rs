@@ -22,7 +22,7 @@ use crate::config::FiltersrvConfig;
 
 /// Time limit of a registration.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The first and the longest backoff after a failed registration.
+/// The backoff after a failed registration: (initial, maximum).
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// The pauses between attempts.
@@ -47,13 +47,14 @@ impl BackOff {
 pub(crate) struct BrokerIdentity {
     pub(crate) name: String,
     pub(crate) id: i64,
+    /// Whether the broker has declared that it accepts clients without an account.
     allows_anonymous: bool,
 }
 
 /// The registration of this server.
 pub(crate) struct Registration {
-    broker: String,
-    /// The address for consumers. Set when the port is bound, before `run`.
+    broker_addr: String,
+    /// The address at which consumers reach this server. Set when the port is bound, before `run`.
     address: OnceLock<String>,
     interval: Duration,
     /// The client for registrations and for the broker's requests. Pulls use a separate connection.
@@ -67,7 +68,7 @@ impl Registration {
     /// Creates the state only. `run` does the registering.
     pub(crate) fn new(config: &FiltersrvConfig, client: Client) -> Self {
         Self {
-            broker: config.connect_which_broker.clone(),
+            broker_addr: config.connect_which_broker.clone(),
             address: OnceLock::new(),
             interval: Duration::from_millis(config.register_interval),
             client,
@@ -103,12 +104,12 @@ impl Registration {
         let failure = self.failure.lock().clone()?;
         Some(format!(
             "the broker {} has not taken this filter server yet: {failure}",
-            self.broker
+            self.broker_addr
         ))
     }
 
     /// Waits for the first registration.
-    pub(crate) async fn registered(&self) {
+    pub(crate) async fn wait_until_registered(&self) {
         // `self` owns the sender, so this cannot fail.
         let _ = self.identity.subscribe().wait_for(Option::is_some).await;
     }
@@ -132,7 +133,7 @@ impl Registration {
                 Err(reason) => {
                     let pause = back_off.next();
                     tracing::warn!(
-                        broker = self.broker,
+                        broker = self.broker_addr,
                         reason,
                         "registration failed, next attempt in {} s",
                         pause.as_secs()
@@ -144,7 +145,7 @@ impl Registration {
                 () = stop.cancelled() => break,
                 () = tokio::time::sleep(wait) => {}
                 () = closed(connection.as_ref()) => {
-                    tracing::warn!(broker = self.broker, "the connection to the broker was lost");
+                    tracing::warn!(broker = self.broker_addr, "the connection to the broker was lost");
                     // Register again at once, but not more often than once a second: a broker may accept each
                     // registration and then close the connection.
                     tokio::select! {
@@ -162,11 +163,16 @@ impl Registration {
         let header = RegisterFilterServerRequest {
             filter_server_addr: self.address(),
         };
-        // `JUDGES` tells the broker that this server can evaluate messages with the filters that operators deploy.
+        // The header field `JUDGES` announces a capability: the broker may send this server messages to evaluate with
+        // the filters that operators have deployed.
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
         let failed = |error: CallError| error.to_string();
-        let connection = self.client.connect(&self.broker).await.map_err(failed)?;
+        let connection = self
+            .client
+            .connect(&self.broker_addr)
+            .await
+            .map_err(failed)?;
         let answer = connection.call(command, TIMEOUT).await.map_err(failed)?;
         if answer.code != response::SUCCESS {
             return Err(format!(
@@ -185,25 +191,26 @@ impl Registration {
         Ok((connection, identity))
     }
 
+    /// Stores the broker's identity. If it is new, also logs the registration and tests this server's permissions.
     async fn record_identity(&self, identity: BrokerIdentity, connection: &Connection) {
-        let new = self
+        let has_changed = self
             .identity
             .send_replace(Some(identity.clone()))
             .is_none_or(|old| old != identity);
-        if new {
+        if has_changed {
             tracing::info!(
                 broker = identity.name,
                 id = identity.id,
                 address = self.address(),
                 "registered"
             );
-            self.check_rights(connection).await;
+            self.log_if_subscribe_denied(connection).await;
         }
     }
 
     /// Pulls from a test topic that every broker has, and logs an error if the account has no permission to
     /// subscribe.
-    async fn check_rights(&self, connection: &Connection) {
+    async fn log_if_subscribe_denied(&self, connection: &Connection) {
         let header = PullMessageRequest {
             consumer_group: "FILTERSRV_CONSUMER",
             topic: "SELF_TEST_TOPIC",

@@ -1,6 +1,7 @@
-//! The filter server's repository mode: consumers only register class names, and the WebAssembly modules are fetched
-//! over HTTP from a configured URL, so that only the repository's owner decides what runs here. A new name is fetched
-//! at once, and all names are polled with conditional requests.
+//! The filter server's repository mode. Consumers upload no code; they only register a filter's name (in RocketMQ, a
+//! Java *class* name) for a `FilterKey`, which is a group and topic. The WebAssembly modules are fetched over HTTP from
+//! a configured URL, so that only the repository's owner decides what runs here. A new name is fetched at once, and all
+//! names are polled with conditional requests.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -17,7 +18,7 @@ use crate::config::FiltersrvConfig;
 use crate::filter_registry::UploadInfo;
 use crate::state::State;
 
-/// Time limit to connect, and for each pause within an answer.
+/// Time limit for connecting, and for receiving the response headers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one module.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +69,8 @@ impl Repository {
                 .to_owned(),
             verifies_hashes: config.filter_class_repertory_hashes,
             interval: Duration::from_millis(config.filter_class_repertory_interval),
-            // Text and base64 are longer than the binary form.
+            // Allow twice the size limit, since a module may be served as WebAssembly text or base64, which are longer
+            // than the binary form.
             max_bytes: config.max_filter_module_size.0.saturating_mul(2),
             agent,
         })
@@ -184,14 +186,14 @@ impl Repository {
             200 => {}
             status => return Err(format!("GET {url}: status {status}")),
         }
-        let module = self.read(&url, answer, self.max_bytes)?;
+        let module = self.read_body(&url, answer, self.max_bytes)?;
         if self.verifies_hashes {
             self.check_hash(&url, &module)?;
         }
         Ok(Fetched::Module(module.into(), validators))
     }
 
-    fn read(
+    fn read_body(
         &self,
         url: &str,
         answer: ureq::http::Response<ureq::Body>,
@@ -225,7 +227,7 @@ impl Repository {
         if answer.status().as_u16() != 200 {
             return Err(format!("GET {url}: status {}", answer.status().as_u16()));
         }
-        let text = self.read(&url, answer, 4096)?;
+        let text = self.read_body(&url, answer, 4096)?;
         let text = String::from_utf8_lossy(&text);
         let expected = text.split_whitespace().next().unwrap_or_default();
         let hash = FilterHash::of(module).to_string();
@@ -268,11 +270,11 @@ pub(crate) fn register_class(state: &State, key: &FilterKey, name: &str) -> Resu
             "className {name:?} is not a valid name for the repository: letters, digits, . _ - $"
         ));
     }
-    let registered = state
+    let is_new = state
         .registry
         .lock()
         .register_class(key, name, Instant::now());
-    if registered.map_err(|error| error.to_string())? {
+    if is_new.map_err(|error| error.to_string())? {
         state.class_registered.notify_one();
     }
     Ok(())

@@ -68,7 +68,7 @@ pub struct Running {
     stop_registration: CancellationToken,
     registration_task: tokio::task::JoinHandle<()>,
     monitoring: Option<Monitoring>,
-    _port: Arc<LocalServer>,
+    _local_redirect: Arc<LocalServer>,
 }
 
 impl FilterServer {
@@ -92,22 +92,23 @@ impl FilterServer {
         };
         let engine = Engine::new(settings.engine())?;
         let compiler = Compiler::start(engine.clone(), settings.max_compile_queue)?;
-        let client = || ClientConfig {
+        let client_config = || ClientConfig {
             signer: signer(&settings),
             tls: settings.client_tls(),
             ..ClientConfig::default()
         };
         let requests = Arc::new(BrokerRequests::default());
-        let registration_client = Client::with_requests(client(), requests.clone())?;
-        let bytes =
+        let registration_client = Client::with_requests(client_config(), requests.clone())?;
+        let to_usize =
             |size: minimq_common::config::ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
         let limits = FlowLimits {
             pulls_per_group: settings.max_pulls_per_group,
             pulls: settings.max_pulls,
-            bytes_per_group: bytes(settings.max_pulled_bytes_per_group),
-            bytes: bytes(settings.max_pulled_bytes),
+            bytes_per_group: to_usize(settings.max_pulled_bytes_per_group),
+            bytes: to_usize(settings.max_pulled_bytes),
         };
-        let budget = Duration::from_millis(settings.filter_batch_timeout);
+        let batch_timeout = Duration::from_millis(settings.filter_batch_timeout);
+        // If consumers may not upload filters, the filters are fetched from an HTTP repository.
         let repository = if settings.client_upload_filter_class_enable {
             None
         } else {
@@ -115,13 +116,13 @@ impl FilterServer {
         };
         let state = Arc::new(State {
             registration: Arc::new(Registration::new(&settings, registration_client)),
-            batches: BatchRunner::new(settings.threads(), settings.error_policy()?, budget),
+            batches: BatchRunner::new(settings.threads(), settings.error_policy()?, batch_timeout),
             registry: Mutex::new(FilterRegistry::new(settings.max_filters)),
             deployed: LoadedFilters::default(),
             uploaded: Notify::new(),
             upload_permits: Arc::new(Semaphore::new(upload::TOTAL_PERMITS)),
             flow: FlowControl::new(limits),
-            client: Client::new(client())?,
+            client: Client::new(client_config())?,
             class_registered: Notify::new(),
             stop: CancellationToken::new(),
             access,
@@ -158,7 +159,7 @@ impl FilterServer {
         let registration_task =
             tokio::spawn(state.registration.clone().run(stop_registration.clone()));
         let running = Running {
-            _port: state.register_port(server.local_addr()),
+            _local_redirect: state.register_local_redirect(server.local_addr()),
             server,
             state,
             stop_registration,
@@ -173,11 +174,11 @@ impl FilterServer {
 impl State {
     /// Lets clients in this process dial the listening socket instead of the advertised address, which may work only
     /// from outside. The registration lasts as long as the result lives.
-    fn register_port(&self, listening: SocketAddr) -> Arc<LocalServer> {
+    fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        // With access control, they prefer the advertised IP to loopback, so that they do not gain the rights that
-        // address rules grant to loopback.
+        // Access rules may grant extra rights to connections from loopback. So with access control, those clients
+        // prefer the advertised IP to loopback.
         let acl_ip = ip.filter(|_| self.access.is_some());
         LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }
@@ -247,7 +248,7 @@ impl Running {
 
     /// Waits for the first registration with the broker. After that the server can handle pulls.
     pub async fn registered(&self) {
-        self.state.registration.registered().await;
+        self.state.registration.wait_until_registered().await;
     }
 
     /// The statistics of all filters.
@@ -270,9 +271,9 @@ impl Running {
             tokio::time::sleep(Duration::from_millis(20).min(drain)).await;
         }
         self.state.stop.cancel();
-        let cut_off = self.server.shutdown(SHUTDOWN_TIMEOUT).await;
+        let aborted_connections = self.server.shutdown(SHUTDOWN_TIMEOUT).await;
         self.state.client.close_all();
-        cut_off
+        aborted_connections
     }
 
     fn warn_about_access_control(&self) {

@@ -3,10 +3,10 @@
 
 use hdrhistogram::Histogram;
 
-/// The decisions of a batch.
+/// How many messages of one batch the filter has kept, dropped or failed on.
 #[derive(Debug, Default)]
 pub(crate) struct BatchCounts {
-    pub(crate) matched: u64,
+    pub(crate) kept: u64,
     pub(crate) dropped: u64,
     pub(crate) failed: u64,
     /// The number of consecutive failures at the end of the batch.
@@ -18,19 +18,19 @@ pub(crate) struct BatchCounts {
 }
 
 impl BatchCounts {
-    /// The number of decided messages.
+    /// The number of messages that the filter has evaluated.
     pub(crate) fn received(&self) -> u64 {
-        self.matched + self.dropped + self.failed
+        self.kept + self.dropped + self.failed
     }
 }
 
 /// The sums over all batches.
 #[derive(Debug)]
 pub(crate) struct Statistics {
-    pub(crate) matched: u64,
+    pub(crate) kept: u64,
     pub(crate) dropped: u64,
     pub(crate) failed: u64,
-    pub(crate) failures_in_a_row: u64,
+    pub(crate) consecutive_failures: u64,
     pub(crate) last_error: Option<String>,
     /// Times in ns with one significant digit. `None` only if the constants for its range were wrong.
     times: Option<Histogram<u32>>,
@@ -41,10 +41,10 @@ pub(crate) struct Statistics {
 impl Default for Statistics {
     fn default() -> Self {
         Self {
-            matched: 0,
+            kept: 0,
             dropped: 0,
             failed: 0,
-            failures_in_a_row: 0,
+            consecutive_failures: 0,
             last_error: None,
             times: Histogram::new_with_bounds(1, 10_000_000_000, 1).ok(),
             received_at_last_log: 0,
@@ -55,13 +55,13 @@ impl Default for Statistics {
 impl Statistics {
     /// Adds the statistics of a batch.
     pub(crate) fn add(&mut self, counts: BatchCounts) {
-        self.matched += counts.matched;
+        self.kept += counts.kept;
         self.dropped += counts.dropped;
         self.failed += counts.failed;
-        if counts.matched + counts.dropped > 0 {
-            self.failures_in_a_row = 0;
+        if counts.kept + counts.dropped > 0 {
+            self.consecutive_failures = 0;
         }
-        self.failures_in_a_row += counts.trailing_failures;
+        self.consecutive_failures += counts.trailing_failures;
         if counts.error.is_some() {
             self.last_error = counts.error;
         }
@@ -74,7 +74,7 @@ impl Statistics {
 
     /// The number of processed messages.
     pub(crate) fn received(&self) -> u64 {
-        self.matched + self.dropped + self.failed
+        self.kept + self.dropped + self.failed
     }
 
     /// A quantile of the time for one message, ns.
@@ -106,15 +106,15 @@ mod tests {
         };
         sums.add(failing());
         sums.add(failing());
-        assert_eq!(sums.failures_in_a_row, 4);
+        assert_eq!(sums.consecutive_failures, 4);
         let nanos = (1..=100).map(|n| n * 1000).collect();
         sums.add(BatchCounts {
-            matched: 60,
+            kept: 60,
             dropped: 40,
             nanos,
             ..BatchCounts::default()
         });
-        assert_eq!((sums.failures_in_a_row, sums.received()), (0, 104));
+        assert_eq!((sums.consecutive_failures, sums.received()), (0, 104));
         assert_eq!(sums.last_error.as_deref(), Some("why"));
         assert!(
             (45_000..=56_000).contains(&sums.quantile(0.5)),

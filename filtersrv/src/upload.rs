@@ -1,6 +1,6 @@
 //! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its WebAssembly filter to the filter server:
-//! validates, compiles and installs the module. In repository mode, the consumer only names a module, which the server
-//! fetches over HTTP.
+//! validates, compiles and installs the module. The filter's name is its "class name", since RocketMQ's filters are
+//! Java classes. In repository mode, the consumer only names a module, which the server fetches over HTTP.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,13 +20,13 @@ use crate::filter_registry::UploadInfo;
 use crate::repository::register_class;
 use crate::state::State;
 
-/// Limit of a remark in characters.
+/// Maximum length of the error text in an answer.
 const MAX_REMARK_CHARS: usize = 500;
 /// Limit of a class name, topic or group in bytes.
 const MAX_NAME_BYTES: usize = 255;
-/// Bodies up to this size are hashed on the connection's task.
+/// Bodies up to this size are hashed inline; larger ones on a blocking thread.
 const MAX_INLINE_HASH_BYTES: usize = 64 * 1024;
-/// The number of bytes for which an upload takes one permit.
+/// A semaphore limits the memory of pending uploads. Each upload takes one permit per this many bytes.
 const PERMIT_BYTES: usize = 1024;
 /// The number of permits for all uploads together.
 pub(crate) const TOTAL_PERMITS: usize = 128 * 1024;
@@ -78,12 +78,16 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
     if let Err(remark) = check_body(&header, &command.body) {
         return answers.refuse(id, response::SYSTEM_ERROR, &remark);
     }
-    let weight = command
+    let permit_count = command
         .body
         .len()
         .div_ceil(PERMIT_BYTES)
         .clamp(1, TOTAL_PERMITS) as u32;
-    let Ok(permit) = state.upload_permits.clone().try_acquire_many_owned(weight) else {
+    let Ok(permit) = state
+        .upload_permits
+        .clone()
+        .try_acquire_many_owned(permit_count)
+    else {
         let remark = "[OVERLOAD]system busy: too many bytes of modules wait to be compiled; upload again later";
         return answers.refuse(id, response::SYSTEM_BUSY, remark);
     };
@@ -130,13 +134,14 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
         hash,
         connection: Some(upload.connection.id()),
     };
-    let known = {
+    let is_already_installed = {
         let mut registry = state.registry.lock();
-        // Do not register an upload for a closed connection, because nothing would remove it. Checking under the lock
-        // is enough: a connection is marked as closed before it is removed from the registry.
+        // The registry drops a connection's uploads when it closes, so an upload registered after that would never be
+        // dropped. There is no race: a connection is marked as closed before that cleanup takes this lock.
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
-    if known {
+    if is_already_installed {
+        // Wake the pulls that wait for this filter.
         state.uploaded.notify_waiters();
         return respond_success(responder);
     }
