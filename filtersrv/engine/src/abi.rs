@@ -3,6 +3,9 @@
 //!
 //! Selectors and imports may be added within ABI 1, since a server refuses a module with an unknown import and names
 //! that import. Changing a meaning needs a new `MARKER`.
+//!
+//! A "deployed" filter is one that an operator has uploaded and attached to a topic and a consumer group, as opposed to
+//! one that a consumer supplies when it subscribes.
 
 use std::ops::Range;
 
@@ -46,20 +49,22 @@ const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter_f64", 3, true),
 ];
 
-/// Levels of `log`.
+/// Values of the level argument of the host function `log`.
 pub(crate) const WARN: i32 = 1;
 pub(crate) const INFO: i32 = 2;
-/// The level of `log` for the text of a panic. If the filter then traps, the text is the reason.
+/// A special `log` level with which a filter passes its panic message. If the filter then traps, the host reports that
+/// message as the cause.
 pub(crate) const PANIC_TEXT: i32 = -1;
-/// The level of `log` for the text of an error. It is not logged. If the same call of `filter` or `init` returns a
-/// negative value, the text is the reason.
+/// A special `log` level with which a filter passes an error message, which is not logged. If the same call of `filter`
+/// or `init` then returns a negative value, the host reports that message as the cause.
 pub(crate) const ERROR_TEXT: i32 = -2;
 /// Limit of a log line, and of the text of an error or abort, in bytes.
 pub(crate) const MAX_TEXT: usize = 1024;
 
-/// The result of a filter whose error has only a text.
+/// The value that a filter returns for an error with a message but no error code.
 pub(crate) const NO_CODE: i32 = -100;
-/// The results that stand for the author's codes 1 to 1,000,000, counted down from [`NO_CODE`].
+/// The return values for errors with a code chosen by the filter's author. Code `n`, from 1 to 1,000,000, is returned
+/// as `NO_CODE - n`.
 pub(crate) const CUSTOM_ERROR_CODES: Range<i32> = NO_CODE - 1_000_000..NO_CODE;
 
 pub(crate) fn level_name(level: i32) -> &'static str {
@@ -92,7 +97,7 @@ pub(crate) fn allowed_imports_text() -> String {
     )
 }
 
-/// The property or text does not exist.
+/// Error code of a host function: the property or text does not exist.
 pub const ABSENT: i32 = -1;
 /// A pointer or length is outside of the guest's memory, or a name is not UTF-8.
 pub const BAD_POINTER: i32 = -2;

@@ -11,51 +11,55 @@ use crate::config::EngineConfig;
 /// Numbers of parameters and results.
 type Arity = (u64, u64);
 
-/// Checks a valid module. Each instruction costs one unit, and so does each value that it passes on, and each loop
-/// around the use of a local. A module may cost one unit for each byte of the largest allowed module, a function two
-/// units for each byte of the largest allowed function.
+/// Rejects a validated module whose estimated cost ("effort") is too high.
+///
+/// Each instruction costs one unit. Calls, blocks and branches cost extra for each value that they pass, and an access
+/// to a local costs one more unit for each enclosing loop. The limit is `max_module_size` units for the module, and
+/// twice `max_function_size` for each function.
 pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
-    let (mut signatures, mut function_index, mut sum) = (Signatures::default(), 0, 0);
+    let (mut signatures, mut function_index, mut module_effort) = (Signatures::default(), 0, 0);
     let function_limit = 2 * config.max_function_size as u64;
     let module_limit = config.max_module_size as u64;
     for payload in Parser::new(0).parse_all(module) {
         match payload.map_err(|error| invalid(&error))? {
             Payload::TypeSection(section) => {
                 for group in section {
-                    for kind in group.map_err(|error| invalid(&error))?.into_types() {
-                        signatures.types.push(match kind.composite_type.inner {
-                            CompositeInnerType::Func(function) => (
-                                function.params().len() as u64,
-                                function.results().len() as u64,
-                            ),
-                            _ => (0, 0),
-                        });
+                    for declared_type in group.map_err(|error| invalid(&error))?.into_types() {
+                        signatures
+                            .types
+                            .push(match declared_type.composite_type.inner {
+                                CompositeInnerType::Func(function) => (
+                                    function.params().len() as u64,
+                                    function.results().len() as u64,
+                                ),
+                                _ => (0, 0),
+                            });
                     }
                 }
             }
             Payload::ImportSection(section) => {
                 for import in section.into_imports() {
-                    if let TypeRef::Func(kind) = import.map_err(|error| invalid(&error))?.ty {
-                        signatures.functions.push(kind);
+                    if let TypeRef::Func(type_index) = import.map_err(|error| invalid(&error))?.ty {
+                        signatures.functions.push(type_index);
                     }
                 }
             }
             Payload::FunctionSection(section) => {
                 // Imported functions have the lowest indexes, so the first function body comes after them.
                 function_index = signatures.functions.len();
-                for kind in section {
+                for type_index in section {
                     signatures
                         .functions
-                        .push(kind.map_err(|error| invalid(&error))?);
+                        .push(type_index.map_err(|error| invalid(&error))?);
                 }
             }
             Payload::CodeSectionEntry(body) => {
                 let effort = signatures
                     .function_effort(function_index, &body, function_limit)
                     .map_err(|error| invalid(&error))?;
-                (function_index, sum) = (function_index + 1, sum + effort);
+                (function_index, module_effort) = (function_index + 1, module_effort + effort);
                 check_limit("effort to compile one function", effort, function_limit)?;
-                check_limit("effort to compile the module", sum, module_limit)?;
+                check_limit("effort to compile the module", module_effort, module_limit)?;
             }
             _ => {}
         }
@@ -77,20 +81,25 @@ struct Label {
 }
 
 impl Signatures {
-    fn type_arity(&self, kind: u32) -> Arity {
-        self.types.get(kind as usize).copied().unwrap_or_default()
+    fn type_arity(&self, type_index: u32) -> Arity {
+        self.types
+            .get(type_index as usize)
+            .copied()
+            .unwrap_or_default()
     }
 
     fn function_arity(&self, index: usize) -> Arity {
-        let kind = self.functions.get(index).copied();
-        kind.map(|kind| self.type_arity(kind)).unwrap_or_default()
+        let type_index = self.functions.get(index).copied();
+        type_index
+            .map(|type_index| self.type_arity(type_index))
+            .unwrap_or_default()
     }
 
-    fn block_arity(&self, kind: BlockType) -> Arity {
-        match kind {
+    fn block_arity(&self, block_type: BlockType) -> Arity {
+        match block_type {
             BlockType::Empty => (0, 0),
             BlockType::Type(_) => (0, 1),
-            BlockType::FuncType(kind) => self.type_arity(kind),
+            BlockType::FuncType(type_index) => self.type_arity(type_index),
         }
     }
 
@@ -176,8 +185,8 @@ impl Signatures {
                 break;
             }
         }
-        // Where branches meet, each local in use may need a new value. Charge 1/16 unit for each pair of a used local
-        // and a basic block.
+        // Where control flow merges, the compiler may need a phi node for each used local. Charge 1/16 unit for each
+        // pair of a used local and a basic block.
         Ok(effort + locals.min(local_uses) * blocks / 16)
     }
 }

@@ -43,8 +43,8 @@ impl Engine {
             // A copy-on-write image of a module's data needs a file descriptor for each module. Instances are created
             // too rarely to justify that.
             .memory_init_cow(false);
-        // By default each instance reserves 4 GiB of address space, which avoids bounds checks. That is not possible
-        // under `ulimit -v`.
+        // The process has a limit on its address space (`ulimit -v`). Wasmtime's default of reserving 4 GiB per
+        // instance, which avoids bounds checks, could exceed it, so reserve only what is used.
         if rustix::process::getrlimit(rustix::process::Resource::As)
             .current
             .is_some()
@@ -78,7 +78,7 @@ impl Engine {
         &self.shared.config
     }
 
-    /// The number of instances.
+    /// The number of live WebAssembly instances of all filters.
     pub fn instances(&self) -> usize {
         self.shared.budget.instances()
     }
@@ -104,9 +104,12 @@ impl Engine {
         let binary = module::to_binary(upload, &self.shared.config)?;
         module::validate(&binary, &self.shared.config)?;
         let compiler_error = |error: wasmtime::Error| CompileError::Compiler(format!("{error:#}"));
-        let joined = data_segments::merge_segments(&binary);
-        let module = Module::from_binary(&self.shared.wasm, joined.as_deref().unwrap_or(&binary))
-            .map_err(compiler_error)?;
+        let with_merged_data = data_segments::merge_segments(&binary);
+        let module = Module::from_binary(
+            &self.shared.wasm,
+            with_merged_data.as_deref().unwrap_or(&binary),
+        )
+        .map_err(compiler_error)?;
         let instance_pre = self
             .shared
             .linker
@@ -122,13 +125,17 @@ impl Engine {
         let has_parameters = module
             .imports()
             .any(|import| abi::reads_parameters(import.name()));
-        if let Err(refusal) = Instance::start(&filter, FilterContext::default(), None) {
-            match refusal.error {
+        if let Err(start_error) = Instance::start(&filter, FilterContext::default(), None) {
+            match start_error.error {
                 // The test instance has no parameters, so a filter that reads parameters may rightly refuse to start.
                 InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_)) if has_parameters => {
                 }
-                InstanceError::TooMany(_) => return Err(CompileError::Busy(refusal.to_string())),
-                InstanceError::Start(_) => return Err(CompileError::Start(refusal.to_string())),
+                InstanceError::TooMany(_) => {
+                    return Err(CompileError::Busy(start_error.to_string()));
+                }
+                InstanceError::Start(_) => {
+                    return Err(CompileError::Start(start_error.to_string()));
+                }
             }
         }
         let mut filters = self.shared.filters.lock();

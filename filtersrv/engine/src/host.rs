@@ -1,6 +1,8 @@
 //! The host functions that a WebAssembly filter (the guest) imports to read the current message, and the host's state
 //! for each instance. All guest pointers are bounds-checked. Only `abort` traps, and no guest argument controls how
 //! much the host allocates.
+//!
+//! A filter is either *deployed* by an operator, who attaches it to a group and topic, or uploaded by a consumer.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -27,17 +29,20 @@ use crate::property_index::PropertyIndex;
 use crate::time_limit::TimeLimit;
 
 const MAX_LOG_LINES_PER_SECOND: u32 = 10;
-/// The time limit grows by its base value each time the filter has read this many bytes of the body.
+/// A filter gets more time for a large message: for each this many bytes of the body that it reads, the base time limit
+/// is added once more.
 const BODY_BYTES_PER_TIME_STEP: usize = 64 << 10;
-/// The memory limit grows in the same way. A parsed tree of small JSON objects takes 50 times the size of its text.
+/// Likewise for the memory limit. Parsing needs much memory: a tree of small JSON objects takes 50 times the size of
+/// its text.
 const BODY_BYTES_PER_MEMORY_STEP: usize = 256 << 10;
 
-/// Counts the lines of the current second. Shared by all instances of a filter.
+/// Rate limit for a filter's log lines, shared by all its instances. Holds the start of the current one-second window,
+/// and the number of lines in it.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit(Mutex<Option<(Instant, u32)>>);
 
 impl LogLimit {
-    fn allows(&self) -> bool {
+    fn try_acquire(&self) -> bool {
         let mut window = self.0.lock();
         let now = Instant::now();
         match &mut *window {
@@ -61,8 +66,9 @@ pub(crate) struct Host {
     message: Option<MessageView<Bytes>>,
     /// How many bytes of the body the filter has copied, capped at the body's length.
     body_bytes_read: usize,
-    /// Whether the engine's time limit applies, which grows with `body_bytes_read`. A limit set by the caller is fixed.
-    pub(crate) has_engine_limit: bool,
+    /// True for the engine's default time limit, which grows with `body_bytes_read`. False for a fixed limit that the
+    /// caller has set.
+    pub(crate) time_limit_scales: bool,
     /// The text of a panic.
     pub(crate) panic_text: Option<String>,
     /// The text of the error that the current call returns.
@@ -90,7 +96,7 @@ impl Host {
             deployment: None,
             message: None,
             body_bytes_read: 0,
-            has_engine_limit: false,
+            time_limit_scales: false,
             panic_text: None,
             error_text: None,
             line_buffers: LineBuffers::default(),
@@ -122,7 +128,7 @@ impl Host {
     fn record_body_read(&mut self, bytes: usize, length: usize) {
         self.body_bytes_read = (self.body_bytes_read + bytes).min(length);
         self.limits.memory_multiplier = 1 + self.body_bytes_read / BODY_BYTES_PER_MEMORY_STEP;
-        if self.has_engine_limit {
+        if self.time_limit_scales {
             self.time.multiplier = 1 + (self.body_bytes_read / BODY_BYTES_PER_TIME_STEP) as u32;
         }
     }
@@ -164,8 +170,9 @@ impl Host {
         if !message_flag::is_compressed(message.sys_flag()) {
             return Some(message.body());
         }
-        // A large body takes longer to decompress than a filter may run. The producer chose that body, so the time does
-        // not count against the filter. It is bounded all the same: once a message, up to `max_body_size`.
+        // Decompressing a large body can take longer than the filter's time limit. That is not the filter's fault, so
+        // the time is excluded. The work is still bounded: it is done once per message, for at most `max_body_size`
+        // bytes.
         let decompress = || message.plain_body(self.max_body_size).ok();
         self.decompressed_body
             .get_or_insert_with(|| self.time.exclude(decompress).map(Cow::into_owned))
@@ -208,8 +215,8 @@ pub(crate) enum MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// Tells an operator which key to raise.
-    pub(crate) fn refusal(self) -> &'static str {
+    /// The error text, which names the configuration key to raise.
+    pub(crate) fn refusal_text(self) -> &'static str {
         match self {
             Self::Instance => "it was refused more memory (maxFilterMemory)",
             Self::Total => "the memory for all filters ran out (maxFilterMemoryTotal)",
@@ -316,10 +323,10 @@ type Lookup = for<'h> fn(&[u8], &'h mut Host, i32, i32) -> Result<&'h [u8], i32>
 fn property<'h>(
     memory: &[u8],
     host: &'h mut Host,
-    name: i32,
+    name_ptr: i32,
     length: i32,
 ) -> Result<&'h [u8], i32> {
-    let name = guest_slice(memory, name, length)
+    let name = guest_slice(memory, name_ptr, length)
         .filter(|name| name.is_ascii() || std::str::from_utf8(name).is_ok())
         .ok_or(abi::BAD_POINTER)?;
     let (text, index) = host.properties().ok_or(abi::ABSENT)?;
@@ -329,10 +336,10 @@ fn property<'h>(
 fn parameter<'h>(
     memory: &[u8],
     host: &'h mut Host,
-    name: i32,
+    name_ptr: i32,
     length: i32,
 ) -> Result<&'h [u8], i32> {
-    let name = guest_slice(memory, name, length).ok_or(abi::BAD_POINTER)?;
+    let name = guest_slice(memory, name_ptr, length).ok_or(abi::BAD_POINTER)?;
     let deployment = host.deployment.as_ref().ok_or(abi::ABSENT)?;
     deployment.parameter(name).ok_or(abi::ABSENT)
 }
@@ -341,17 +348,17 @@ fn parameter<'h>(
 fn lookup_number<T: std::str::FromStr>(
     memory: &mut [u8],
     host: &mut Host,
-    (lookup, name, length, out): (Lookup, i32, i32, i32),
-    bytes: fn(T) -> [u8; 8],
+    (lookup, name_ptr, name_len, out): (Lookup, i32, i32, i32),
+    to_bytes: fn(T) -> [u8; 8],
 ) -> i32 {
-    let value = match lookup(memory, host, name, length) {
+    let value = match lookup(memory, host, name_ptr, name_len) {
         Ok(value) => value,
         Err(code) => return code,
     };
     // Most numbers have no blanks around them, so try without trimming first.
     let parse = |text: &str| text.parse().or_else(|_| text.trim().parse()).ok();
     match std::str::from_utf8(value).ok().and_then(parse) {
-        Some(number) => write_number(memory, out, bytes(number)),
+        Some(number) => write_number(memory, out, to_bytes(number)),
         None => abi::NOT_A_NUMBER,
     }
 }
@@ -445,7 +452,7 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     {
         return observer.record_line(level, bytes);
     }
-    if !host.log_limit.allows() {
+    if !host.log_limit.try_acquire() {
         return;
     }
     let line = String::from_utf8_lossy(bytes.get(..abi::MAX_TEXT).unwrap_or(bytes));

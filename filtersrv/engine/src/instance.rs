@@ -1,5 +1,6 @@
 //! Creates a sandboxed instance of a compiled WebAssembly filter, runs messages through it under time and memory
-//! limits, and turns traps into `Failure`s.
+//! limits, and turns traps into `Failure`s. A filter that an operator has attached to a consumer group has a
+//! `Deployment`, with its parameters and log lines; one that a consumer has uploaded has none.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -52,8 +53,8 @@ impl Instance {
         // Wasmtime calls this when the granted epochs (ticks of 1 ms) have passed. Grant more unless the CPU time is
         // used up.
         store.epoch_deadline_callback(|mut store| {
-            let more = store.data_mut().time.check();
-            Ok(more.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
+            let more_ticks = store.data_mut().time.check();
+            Ok(more_ticks.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
@@ -96,13 +97,15 @@ impl Instance {
         self.spent
     }
 
-    /// Starts to process a sequence of messages. The clock for their time limits runs until the result is dropped.
+    /// Starts to process a sequence of messages. The clock for their time limits runs until the returned `Batch` is
+    /// dropped.
     pub fn batch(&mut self) -> Batch<'_> {
         self.set_time_limit(None);
         Batch::of(self)
     }
 
-    /// As [`Instance::batch`], but with another time limit for each message, however large its body is.
+    /// As [`Instance::batch`], but each message gets exactly `limit`, whatever its size, instead of the engine's time
+    /// limit.
     pub fn batch_within(&mut self, limit: Duration) -> Batch<'_> {
         self.set_time_limit(Some(limit));
         Batch::of(self)
@@ -112,7 +115,7 @@ impl Instance {
     fn set_time_limit(&mut self, limit: Option<Duration>) {
         let host = self.store.data_mut();
         host.time = TimeLimit::begin(limit.unwrap_or(self.compiled.engine.config.message_timeout));
-        host.has_engine_limit = limit.is_none();
+        host.time_limit_scales = limit.is_none();
     }
 }
 
@@ -177,7 +180,7 @@ impl<'i> Batch<'i> {
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
-        if !(host.has_engine_limit && matches!(verdict, Err(Failure::TimedOut(_)))) {
+        if !(host.time_limit_scales && matches!(verdict, Err(Failure::TimedOut(_)))) {
             return verdict;
         }
         let (context, deployment) = (host.context.clone(), host.deployment.clone());
@@ -189,7 +192,7 @@ impl<'i> Batch<'i> {
         self.run(message)
     }
 
-    /// Adds the filter's text to the failure of the last message.
+    /// Attaches the error text that the filter has logged, if any, to the failure of the last message.
     pub(crate) fn explain(&mut self, error: Failure) -> Explained<Failure> {
         let text = take_error_text(&error, self.instance.store.data_mut());
         Explained { error, text }
@@ -241,11 +244,11 @@ fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();
     }
-    let refusal = host.limits.refused_by.map(|limit| limit.refusal());
+    let denied_growth = host.limits.refused_by.map(|limit| limit.refusal_text());
     match (
         error.downcast_ref::<Trap>(),
         host.panic_text.take(),
-        refusal,
+        denied_growth,
     ) {
         (Some(Trap::Interrupt), ..) => Failure::TimedOut(host.time.allowed()),
         (_, Some(text), Some(refusal)) => Failure::Aborted(format!("{text}, after {refusal}")),
@@ -261,7 +264,8 @@ fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
 }
 
 impl Filter {
-    /// Creates an instance and runs the start function, `_initialize` and `init`. Only a deployed filter has a `deployment`.
+    /// Creates an instance and runs the start function, `_initialize` and `init`. `deployment` is `None` for a filter
+    /// that a consumer has uploaded.
     pub fn instantiate_in(
         self: &Arc<Self>,
         context: FilterContext,

@@ -14,7 +14,7 @@ use crate::compile_error::{CompileError, check_limit, invalid};
 use crate::config::EngineConfig;
 use crate::{abi, effort, wasi};
 
-/// The features of WebAssembly that rustc, Go, clang and asc use.
+/// The features of WebAssembly that the Rust, Go, C and AssemblyScript compilers use.
 fn accepted_features() -> WasmFeatures {
     WasmFeatures::MUTABLE_GLOBAL
         | WasmFeatures::SATURATING_FLOAT_TO_INT
@@ -26,7 +26,7 @@ fn accepted_features() -> WasmFeatures {
         | WasmFeatures::FLOATS
 }
 
-/// Features that are refused, each with the features it depends on.
+/// The refused features: each one's name for the error message, and the flags that a module using it needs.
 fn refused_features() -> [(&'static str, WasmFeatures); 12] {
     let gc = WasmFeatures::FUNCTION_REFERENCES | WasmFeatures::GC | WasmFeatures::GC_TYPES;
     [
@@ -115,14 +115,14 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
-    // An exceeded limit is reported before validation, which may be slow. A parse error is reported after it, because
-    // validation can name an unsupported feature.
+    // Report an exceeded limit at once, because validating an oversized module may be slow. Hold back a parse error
+    // from `check_limits`: validation gives a better message if the cause is an unsupported feature.
     let limits_checked = check_limits(module, config);
     if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);
     }
     if let Err(error) = Validator::new_with_features(accepted_features()).validate_all(module) {
-        return Err(needed_feature(module).unwrap_or_else(|| invalid(&error)));
+        return Err(refused_feature_error(module).unwrap_or_else(|| invalid(&error)));
     }
     limits_checked?;
     // Reject a module that would take too long to compile.
@@ -130,8 +130,8 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     check_interface(module)
 }
 
-/// Finds the refused feature without which the module is invalid.
-fn needed_feature(module: &[u8]) -> Option<CompileError> {
+/// If enabling one of the refused features makes the module valid, returns an error that names that feature.
+fn refused_feature_error(module: &[u8]) -> Option<CompileError> {
     refused_features()
         .into_iter()
         .find(|(_, extra)| {
@@ -180,7 +180,8 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
             }
             Payload::TypeSection(types) => {
                 check_limit("types", types.count().into(), 10_000)?;
-                // If each of a hundred thousand calls passes a thousand values, even the validation takes long.
+                // Limit the size of signatures: validation checks every argument of every call, so many calls with many
+                // arguments make it slow.
                 for group in types {
                     for kind in group.map_err(|error| invalid(&error))?.into_types() {
                         if let CompositeInnerType::Func(function) = kind.composite_type.inner {
@@ -205,7 +206,7 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
 fn check_interface(module: &[u8]) -> Result<(), CompileError> {
     // First collect the types, the type index of each function, and the exports. Imports are checked on the way.
     let mut types: Vec<Option<FuncType>> = Vec::new();
-    let mut functions: Vec<u32> = Vec::new();
+    let mut function_type_indexes: Vec<u32> = Vec::new();
     let mut imports_wasi = false;
     let mut exports: Vec<(String, ExternalKind, u32)> = Vec::new();
     for payload in Parser::new(0).parse_all(module) {
@@ -224,13 +225,13 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
                 for import in section.into_imports() {
                     let import = import.map_err(|error| invalid(&error))?;
                     let index = check_import(import.module, import.name, import.ty, &types)?;
-                    functions.push(index);
+                    function_type_indexes.push(index);
                     imports_wasi |= import.module == wasi::MODULE;
                 }
             }
             Payload::FunctionSection(section) => {
                 for index in section {
-                    functions.push(index.map_err(|error| invalid(&error))?);
+                    function_type_indexes.push(index.map_err(|error| invalid(&error))?);
                 }
             }
             Payload::ExportSection(section) => {
@@ -247,8 +248,8 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
         let (_, _, index) = exports
             .iter()
             .find(|(export, kind, _)| export == name && *kind == ExternalKind::Func)?;
-        let kind = functions.get(*index as usize)?;
-        types.get(*kind as usize)?.as_ref()
+        let type_index = function_type_indexes.get(*index as usize)?;
+        types.get(*type_index as usize)?.as_ref()
     };
     let is_exported = |name: &str| exports.iter().any(|(export, _, _)| export == name);
     let returns_i32 = |f: &FuncType| f.params().is_empty() && f.results() == [ValType::I32];
@@ -261,15 +262,17 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
     if !exported_signature(abi::FILTER).is_some_and(returns_i32) {
         return Err(missing("\"filter\" as a function () -> i32"));
     }
-    let is_bare = |f: &FuncType| f.params().is_empty() && f.results().is_empty();
-    let has_wrong_type =
-        |name: &&str| is_exported(name) && !exported_signature(name).is_some_and(is_bare);
+    let takes_and_returns_nothing = |f: &FuncType| f.params().is_empty() && f.results().is_empty();
+    let has_wrong_type = |name: &&str| {
+        is_exported(name) && !exported_signature(name).is_some_and(takes_and_returns_nothing)
+    };
     if abi::SET_UP.iter().any(has_wrong_type) {
         return Err(missing(
             "\"_initialize\" and \"__wasm_call_ctors\", if at all, as functions () -> ()",
         ));
     }
-    // The runtime of a WASI program starts in `_start`, and has ended when that returns.
+    // The module was built as a WASI program instead of a library. Its language runtime lives only while `_start` runs,
+    // so the filter could not be called afterwards.
     if imports_wasi && is_exported("_start") && !abi::SET_UP.into_iter().any(is_exported) {
         return Err(missing(
             "\"_initialize\" instead of \"_start\": build it as a library, in Go with -buildmode=c-shared",
@@ -288,7 +291,7 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
 }
 
 /// The parameters of a function that a filter may import, and whether it returns an `i32`.
-fn signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
+fn allowed_import_signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
     match module {
         abi::HOST => {
             let (_, count, has_result) =
@@ -302,6 +305,7 @@ fn signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
             });
             Some((parameters.collect(), name != wasi::EXIT))
         }
+        // The only other allowed import is AssemblyScript's `env.abort(message, file, line, column)`.
         _ => ((module, name) == abi::ABORT).then(|| (vec![ValType::I32; 4], false)),
     }
 }
@@ -314,7 +318,7 @@ fn check_import(
     types: &[Option<FuncType>],
 ) -> Result<u32, CompileError> {
     let (parameters, has_result) =
-        signature(module, name).ok_or_else(|| CompileError::ForbiddenImport {
+        allowed_import_signature(module, name).ok_or_else(|| CompileError::ForbiddenImport {
             module: module.to_owned(),
             name: name.to_owned(),
         })?;

@@ -68,7 +68,7 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     let mut begin = 0;
     let mut name_end = None;
     // Records one pair, unless its name or its value is empty.
-    let mut end_piece = |begin: u32, name_end: Option<u32>, end: u32| {
+    let mut finish_pair = |begin: u32, name_end: Option<u32>, end: u32| {
         if let Some(name_end) = name_end
             && begin < name_end
             && name_end + 1 < end
@@ -82,13 +82,13 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     for_each_separator(text, |at, byte| {
         let at = at as u32;
         if byte == PAIR_SEPARATOR {
-            end_piece(begin, name_end.take(), at);
+            finish_pair(begin, name_end.take(), at);
             begin = at + 1;
         } else if name_end.is_none() {
             name_end = Some(at);
         }
     });
-    end_piece(begin, name_end, text.len() as u32);
+    finish_pair(begin, name_end, text.len() as u32);
 }
 
 /// Calls `visit` with the position and byte of each separator. Separators are so close together that one `memchr`
@@ -103,13 +103,13 @@ fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
     let mut begin = 0;
     for block in words.chunks(8) {
         // Bit N is set if byte N of the block may be a separator.
-        let mut found = block
+        let mut candidates = block
             .iter()
             .rev()
-            .fold(0, |bits, word| bits << 8 | low_bytes(*word));
-        while found != 0 {
-            visit(begin + found.trailing_zeros() as usize);
-            found &= found - 1;
+            .fold(0, |bits, word| bits << 8 | separator_candidate_mask(*word));
+        while candidates != 0 {
+            visit(begin + candidates.trailing_zeros() as usize);
+            candidates &= candidates - 1;
         }
         begin += 8 * block.len();
     }
@@ -118,15 +118,17 @@ fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
     }
 }
 
-/// Returns one bit for each of eight bytes: whether it is 2 or less, as both separators are.
-fn low_bytes(word: [u8; 8]) -> u64 {
-    const ONES: u64 = u64::MAX / 255;
-    const HIGH_BITS: u64 = ONES << 7;
+/// Returns a mask whose bit N is set if byte N is at most 2. That includes both separators, which are the bytes 1
+/// and 2.
+fn separator_candidate_mask(word: [u8; 8]) -> u64 {
+    const ONE_IN_EACH_BYTE: u64 = u64::MAX / 255;
+    const HIGH_BITS: u64 = ONE_IN_EACH_BYTE << 7;
     let word = u64::from_le_bytes(word);
     // Adding 125 to the lower seven bits sets the high bit of each byte that is 3 or more, without a carry into the
     // next byte.
-    let above_two = ((word & !HIGH_BITS) + ONES * (128 - 3)) | word;
-    // Collects the high bits in one byte.
+    let above_two = ((word & !HIGH_BITS) + ONE_IN_EACH_BYTE * (128 - 3)) | word;
+    // Move each byte's inverted high bit to its lowest bit. The multiplication then gathers these eight bits in the top
+    // byte.
     ((!above_two & HIGH_BITS) >> 7).wrapping_mul(0x0102_0408_1020_4080) >> 56
 }
 

@@ -1,8 +1,9 @@
 //! Enforces the time limit of a WebAssembly filter. Only the filter's own CPU time counts, so that a busy machine does
 //! not make it fail.
 //!
-//! Wasmtime calls back after a number of epochs (wall-clock ticks of 1 ms). Only then is the thread's CPU time read,
-//! and the call is extended by the time that it has not used. A message that finishes sooner costs nothing.
+//! A filter is called once per message. Wasmtime interrupts a call after a given number of ticks (its "epochs", 1 ms of
+//! wall-clock time each). Only then is the thread's CPU time read; if the call has time left, it is granted more ticks.
+//! A call that finishes before its first interruption never reads the clock.
 
 use std::time::{Duration, Instant};
 
@@ -16,25 +17,24 @@ fn thread_cpu_time() -> Duration {
     Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0))
 }
 
-/// The number of epochs in which `time` has certainly passed. One is added because the current epoch may end at once.
+/// The number of ticks after which `time` has certainly passed. One is added because the current tick may end at once.
 pub(crate) fn ticks(time: Duration) -> u64 {
     (time.as_micros().div_ceil(TICK.as_micros()) as u64).saturating_add(1)
 }
 
-/// The limit for one or several calls on one thread.
+/// Applies a time limit to each of a series of calls on one thread.
 #[derive(Debug)]
 pub(crate) struct TimeLimit {
     limit: Duration,
     /// The current call may use this multiple of `limit`.
     pub(crate) multiplier: u32,
-    /// The limit in epochs.
     limit_ticks: u64,
     /// When measuring started, which may be several calls ago.
     started_at: Instant,
     cpu_at_start: Duration,
     /// A lower bound on the wall-clock duration of the current call at its next check.
     min_call_duration: Duration,
-    /// Processor time when the limit was first checked.
+    /// The thread's CPU time at the current call's first `check`.
     cpu_at_first_check: Option<Duration>,
 }
 
@@ -52,7 +52,7 @@ impl TimeLimit {
         }
     }
 
-    /// Starts a call. Returns the number of epochs after which `check` must be called.
+    /// Starts a call. Returns the number of ticks after which `check` must be called.
     pub(crate) fn begin_call(&mut self) -> u64 {
         (self.min_call_duration, self.multiplier) = (self.limit, 1);
         self.cpu_at_first_check = None;
@@ -64,7 +64,7 @@ impl TimeLimit {
         self.limit.saturating_mul(self.multiplier)
     }
 
-    /// Called when the granted epochs have passed. Returns how many more the call may have, or `None` if it has used up
+    /// Called when the granted ticks have passed. Returns how many more the call may have, or `None` if it has used up
     /// its time.
     pub(crate) fn check(&mut self) -> Option<u64> {
         self.remaining_ticks(self.started_at.elapsed(), thread_cpu_time())
@@ -85,18 +85,20 @@ impl TimeLimit {
         }
     }
 
-    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage is the larger of two
-    /// lower bounds: the CPU time since measuring started less what earlier calls may have used, and the CPU time since
-    /// this call's first check.
+    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. The
+    /// estimate is the larger of two lower bounds:
+    ///
+    /// - the CPU time since measuring started, minus the most that earlier calls can have used;
+    /// - the CPU time since this call's first check.
     fn remaining_ticks(&mut self, elapsed: Duration, cpu_now: Duration) -> Option<u64> {
         // The CPU time of earlier calls is unknown, but cannot exceed the wall-clock time before this call began.
-        let earlier_calls = elapsed.saturating_sub(self.min_call_duration);
+        let max_cpu_of_earlier_calls = elapsed.saturating_sub(self.min_call_duration);
         let cpu_since_start = cpu_now.saturating_sub(self.cpu_at_start);
         let cpu_at_first_check = *self.cpu_at_first_check.get_or_insert(cpu_now);
         let used = cpu_since_start
-            .saturating_sub(earlier_calls)
+            .saturating_sub(max_cpu_of_earlier_calls)
             .max(cpu_now.saturating_sub(cpu_at_first_check));
-        // The clocks may differ by less than an epoch.
+        // Treat up to half a tick as nothing left, since the CPU clock and the ticks do not agree exactly.
         let left = self.allowed().saturating_sub(used).saturating_sub(TICK / 2);
         if left.is_zero() {
             return None;

@@ -46,7 +46,8 @@ const BAD_ADDRESS: i32 = 21;
 /// The constant value of every clock. It is not 0, because Go's runtime would refuse to start.
 const FIXED_TIME_NANOS: u64 = 1_000_000_000;
 
-/// A host function cannot be interrupted, so a write takes only this many buffers and bytes. The guest then writes the rest.
+/// Limits of one `fd_write`, because a host function cannot be interrupted. The guest sees a short write, and calls
+/// again with the rest.
 const MAX_BUFFERS: i32 = 64;
 const MAX_WRITE: usize = 16 << 10;
 
@@ -59,7 +60,10 @@ pub(crate) fn parameter_bits(function: &str) -> Option<&'static [u8]> {
 }
 
 /// Runs `action` on the guest's memory, and returns the WASI errno. `None` from `action` means a bad pointer.
-fn errno(guest: &mut Guest<'_>, action: impl FnOnce(&mut [u8], &mut Host) -> Option<()>) -> i32 {
+fn with_guest_memory(
+    guest: &mut Guest<'_>,
+    action: impl FnOnce(&mut [u8], &mut Host) -> Option<()>,
+) -> i32 {
     let done = memory_and_host(guest).and_then(|(memory, host)| action(memory, host));
     done.map_or(BAD_ADDRESS, |()| SUCCESS)
 }
@@ -69,25 +73,31 @@ fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
 }
 
 /// Implements `args_sizes_get` and `environ_sizes_get`: writes 0 to both output pointers.
-fn empty_list(mut guest: Guest<'_>, count: i32, bytes: i32) -> i32 {
-    errno(&mut guest, |memory, _| {
-        zero(memory, count, 4).and(zero(memory, bytes, 4))
+fn empty_list(mut guest: Guest<'_>, count_ptr: i32, size_ptr: i32) -> i32 {
+    with_guest_memory(&mut guest, |memory, _| {
+        zero(memory, count_ptr, 4).and(zero(memory, size_ptr, 4))
     })
 }
 
-fn time(mut guest: Guest<'_>, _clock: i32, _precision: i64, out: i32) -> i32 {
-    errno(&mut guest, |memory, _| {
+fn clock_time_get(mut guest: Guest<'_>, _clock: i32, _precision: i64, out: i32) -> i32 {
+    with_guest_memory(&mut guest, |memory, _| {
         write_to_guest(memory, out, &FIXED_TIME_NANOS.to_le_bytes())
     })
 }
 
-fn random(mut guest: Guest<'_>, out: i32, length: i32) -> i32 {
-    errno(&mut guest, |memory, _| zero(memory, out, length))
+fn random_get(mut guest: Guest<'_>, out: i32, length: i32) -> i32 {
+    with_guest_memory(&mut guest, |memory, _| zero(memory, out, length))
 }
 
 /// Returns at once, without events. It must not fail, since Go's runtime also polls during a garbage collection.
-fn poll(mut guest: Guest<'_>, _subscriptions: i32, _events: i32, _count: i32, out: i32) -> i32 {
-    errno(&mut guest, |memory, _| zero(memory, out, 4))
+fn poll_oneoff(
+    mut guest: Guest<'_>,
+    _subscriptions: i32,
+    _events: i32,
+    _count: i32,
+    out: i32,
+) -> i32 {
+    with_guest_memory(&mut guest, |memory, _| zero(memory, out, 4))
 }
 
 /// Implements `fd_write`. `buffers` points to `count` pairs of a 32-bit address and length, and `out` receives the
@@ -98,7 +108,7 @@ fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) ->
         2 => Stream::Error,
         _ => return BAD_FILE,
     };
-    errno(&mut guest, |memory, host| {
+    with_guest_memory(&mut guest, |memory, host| {
         let (words, _) =
             guest_slice(memory, buffers, count.min(MAX_BUFFERS).checked_mul(8)?)?.as_chunks();
         let mut written = 0;
@@ -118,16 +128,17 @@ fn exit(mut guest: Guest<'_>, status: i32) -> wasmtime::Result<()> {
     Err(wasmtime::Error::msg(reason.clone()))
 }
 
-/// Defines all functions as failing, and then replaces those that a runtime needs.
+/// Defines every WASI function as returning `BAD_FILE`, and then overrides those that the guests' language runtimes
+/// need.
 pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
     for (bits, names) in FUNCTIONS {
         let parameters = bits.iter().map(|bits| match bits {
             64 => ValType::I64,
             _ => ValType::I32,
         });
-        let kind = FuncType::new(linker.engine(), parameters, [ValType::I32]);
+        let signature = FuncType::new(linker.engine(), parameters, [ValType::I32]);
         for name in names.split(' ') {
-            linker.func_new(MODULE, name, kind.clone(), |_, _, results| {
+            linker.func_new(MODULE, name, signature.clone(), |_, _, results| {
                 results.fill(Val::I32(BAD_FILE));
                 Ok(())
             })?;
@@ -139,9 +150,9 @@ pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
         .func_wrap(MODULE, "args_get", |_: i32, _: i32| SUCCESS)?
         .func_wrap(MODULE, "environ_sizes_get", empty_list)?
         .func_wrap(MODULE, "environ_get", |_: i32, _: i32| SUCCESS)?
-        .func_wrap(MODULE, "clock_time_get", time)?
-        .func_wrap(MODULE, "random_get", random)?
-        .func_wrap(MODULE, "poll_oneoff", poll)?
+        .func_wrap(MODULE, "clock_time_get", clock_time_get)?
+        .func_wrap(MODULE, "random_get", random_get)?
+        .func_wrap(MODULE, "poll_oneoff", poll_oneoff)?
         .func_wrap(MODULE, "sched_yield", || SUCCESS)?
         .func_wrap(MODULE, "fd_write", write)?
         .func_wrap(MODULE, EXIT, exit)?;
