@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Whether plain mode is on. Global, like the standard output that it applies to.
 static IS_PLAIN: AtomicBool = AtomicBool::new(false);
 
-/// A plain heading, and the headings that it replaces. Others only lose their `#`.
+/// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
 const HEADINGS: &[(&str, &[&str])] = &[
     (
         "Lag",
@@ -65,7 +65,7 @@ pub(crate) fn set_plain(is_plain: bool) {
 
 /// Whether plain mode is on: the output goes to a terminal, and the command was not typed in RocketMQ's style, as
 /// `topicList` is.
-pub(crate) fn is_terminal_style() -> bool {
+pub(crate) fn is_plain_mode() -> bool {
     IS_PLAIN.load(Ordering::Relaxed)
 }
 
@@ -79,6 +79,7 @@ pub(crate) fn heading(declared: &str) -> &str {
 /// Translates the code in a cell. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
+        // `#Standing` is a broker's membership in the catalog (the cluster-wide settings).
         ("#Standing", "member") => "follows it",
         ("#Standing", "noCatalog") => "has none",
         ("#Standing", "catchingUp") => "catching up",
@@ -101,6 +102,7 @@ pub(crate) fn version(word: &str) -> String {
     }
 }
 
+/// The name of a topic's `perm` bits; `closed` if the topic is neither readable nor writable.
 pub(crate) fn permission(bits: i32) -> &'static str {
     let found = PERMISSIONS
         .iter()
@@ -111,7 +113,7 @@ pub(crate) fn permission(bits: i32) -> &'static str {
 /// Formats a setting's value. Plain mode adds units and names permissions.
 pub(crate) fn setting(key: &str, value: &str) -> String {
     match (key, value.parse::<i32>()) {
-        _ if !is_terminal_style() => value.to_owned(),
+        _ if !is_plain_mode() => value.to_owned(),
         ("perm", Ok(bits)) => permission(bits).to_owned(),
         ("reserve.time" | "fileReservedTime", Ok(hours @ 1..)) if hours % 24 == 0 => {
             format!("{}d", hours / 24)
@@ -123,8 +125,8 @@ pub(crate) fn setting(key: &str, value: &str) -> String {
 }
 
 /// Says that a broker has made a change, such as "create user".
-pub(crate) fn success(change: &str, addr: &str) -> String {
-    if is_terminal_style() {
+pub(crate) fn success_message(change: &str, addr: &str) -> String {
+    if is_plain_mode() {
         format!("{change}: done at {addr}")
     } else {
         format!("{change} to {addr} success.")

@@ -177,7 +177,7 @@ impl Failure {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe(error),
-            Self::UnknownCluster { cluster, known } if dialect::is_terminal_style() => {
+            Self::UnknownCluster { cluster, known } if dialect::is_plain_mode() => {
                 format!("There is no cluster {cluster}. Known: {known}")
             }
             other => other.to_string(),
@@ -203,7 +203,7 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
 /// Formats a client error. Except in plain mode (output for a person at a terminal), appends its code in the form that
 /// scripts for RocketMQ's `mqadmin` look for.
 fn describe(error: &Error) -> String {
-    if dialect::is_terminal_style() {
+    if dialect::is_plain_mode() {
         return wording::without_next_attempt(&wording::plain(error));
     }
     let text = wording::without_next_attempt(&error.to_string());
@@ -330,7 +330,7 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
         // In plain mode, the error text already contains the remedy.
-        Cause::AccessControlOff if dialect::is_terminal_style() => return None,
+        Cause::AccessControlOff if dialect::is_plain_mode() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }

@@ -230,7 +230,7 @@ impl Report {
                     // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
                     // `optional_columns` and the width is known.
                 } => match optional_columns.zip(terminal::width()) {
-                    _ if dialect::is_terminal_style() => {
+                    _ if dialect::is_plain_mode() => {
                         let (optional_columns, width) = (
                             optional_columns.unwrap_or_default(),
                             terminal::width().unwrap_or(DEFAULT_WIDTH),

@@ -178,7 +178,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
             ("Error:", letter.error.unwrap_or_else(|| "-".to_owned())),
         ];
         let body = body_text(message.body()).into_owned();
-        report = if dialect::is_terminal_style() {
+        report = if dialect::is_plain_mode() {
             add_terminal_details(report, message, body, &facts)
         } else {
             let facts = facts.map(|(label, value)| format!("{label:<20} {value}"));

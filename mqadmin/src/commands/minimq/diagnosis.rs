@@ -54,7 +54,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             json
         })
         .collect();
-    let report = if dialect::is_terminal_style() {
+    let report = if dialect::is_plain_mode() {
         node_table::text(&state).line("")
     } else {
         Report::default()
@@ -76,7 +76,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     }
     if found.is_empty() {
         let checked = text::count(brokers, state.noun());
-        let line = match dialect::is_terminal_style() {
+        let line = match dialect::is_plain_mode() {
             true if failures.is_empty() => format!("All is well: {checked} checked."),
             true => "No problem was found, but the check is incomplete.".to_owned(),
             false => format!(

@@ -183,7 +183,7 @@ pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>
 
 fn describe_error_policy(policy: &str) -> String {
     let effect = match OnError::parse(policy) {
-        _ if !dialect::is_terminal_style() => return format!("on an error: {policy}"),
+        _ if !dialect::is_plain_mode() => return format!("on an error: {policy}"),
         OnError::Pass => "the group gets the message",
         OnError::Drop => "the message is dropped",
         OnError::DeadLetter => "the message becomes a dead letter",
@@ -344,11 +344,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if attachment.expression().is_none() {
         let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
         filter = format!("through {filter}");
-        let separator = if dialect::is_terminal_style() {
-            '.'
-        } else {
-            ';'
-        };
+        let separator = if dialect::is_plain_mode() { '.' } else { ';' };
         settings = format!(
             "parameters: {}{separator} {settings}",
             parameters.as_deref().unwrap_or("none")
@@ -522,7 +518,7 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
         )
     });
     let blocking = rows.iter().filter(|row| {
-        dialect::is_terminal_style()
+        dialect::is_plain_mode()
             && row.totals.failed > 0
             && OnError::parse(&row.totals.attachment.on_error) == OnError::Fail
     });

@@ -315,7 +315,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         report = speed.into_inner().add_to(report, elapsed);
     }
     if let Some(Delay::Level(level @ 1..)) = envelope.delay
-        && dialect::is_terminal_style()
+        && dialect::is_plain_mode()
     {
         report = report.line(format!(
             "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as in --delay {level}s."

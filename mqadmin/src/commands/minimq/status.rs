@@ -110,7 +110,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
-    columns.retain(|(_, name, _)| !dialect::is_terminal_style() || *name != "dispatchBehindBytes");
+    columns.retain(|(_, name, _)| !dialect::is_plain_mode() || *name != "dispatchBehindBytes");
     columns
 }
 
@@ -154,7 +154,7 @@ const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
 /// Adds the lag time only on a terminal, because scripts rely on the columns of piped output.
 fn group_columns() -> Vec<Column<GroupProgress>> {
     let mut columns = GROUP_COLUMNS.to_vec();
-    if dialect::is_terminal_style() {
+    if dialect::is_plain_mode() {
         columns.push(("#Lag Time", "", |group| plain_cell(group.lag.time_text())));
     }
     columns
@@ -262,7 +262,7 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
             .line("")
             .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS);
     }
-    let problem_lines = if dialect::is_terminal_style() {
+    let problem_lines = if dialect::is_plain_mode() {
         Vec::from_iter(
             server_findings(&state)
                 .iter()
@@ -280,8 +280,8 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
     // In a cluster of all-in-one nodes, plain mode shows only the table of nodes, without those of name servers and
     // filter servers.
-    let shows_role_tables = !dialect::is_terminal_style() || state.layout != Layout::Nodes;
-    let mut report = match dialect::is_terminal_style() {
+    let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
+    let mut report = match dialect::is_plain_mode() {
         true if shows_role_tables => node_table::text(state)
             .line("")
             .columns(&state.name_servers, NAME_SERVER_COLUMNS),
@@ -341,7 +341,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     };
     let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
     let behind: i64 = groups.iter().map(|group| group.diff).sum();
-    let lag = if dialect::is_terminal_style() {
+    let lag = if dialect::is_plain_mode() {
         "lag"
     } else {
         "behind"

@@ -128,7 +128,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     // `--last N`: on a terminal, search for the newest N matches of the whole topic and print them first. In a pipe,
     // start N messages before the end of each queue.
     let (mut batch, mut rewind) = (Vec::new(), args.last);
-    if dialect::is_terminal_style() && args.last > 0 {
+    if dialect::is_plain_mode() && args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
         for missing in &found.errors {
             warn(&format!("mqadmin tail: {missing}"));

@@ -298,7 +298,7 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
                 plain_cell(row.key).colour_row_if(row.differs, Colour::Yellow)
             }),
             ("#Value", "value", |row| match row.value.as_deref() {
-                Some(value) if dialect::is_terminal_style() => {
+                Some(value) if dialect::is_plain_mode() => {
                     formatted_cell(value, dialect::setting(row.key, value))
                 }
                 // -1 and 0 select the broker's default, so they get no unit.

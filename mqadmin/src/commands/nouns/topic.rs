@@ -290,7 +290,7 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
         let readable = set.values.get("readQueueNums").and_then(Value::as_i64);
         readable.is_some_and(|readable| readable > total.queues as i64)
     });
-    let heading = if dialect::is_terminal_style() {
+    let heading = if dialect::is_plain_mode() {
         "The column Queues"
     } else {
         "#Queues"

@@ -148,7 +148,7 @@ fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
 /// The table of brokers. In terminal output the dispatch lag is omitted, so that the only lag shown is the replication
 /// lag.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
-    if !dialect::is_terminal_style() {
+    if !dialect::is_plain_mode() {
         return Report::default().columns(members, BROKER_COLUMNS);
     }
     let mut columns = BROKER_COLUMNS.to_vec();
@@ -158,7 +158,7 @@ pub(crate) fn members_table(members: &[BrokerState]) -> Report {
 
 /// The line that confirms a change of a broker's settings.
 pub(crate) fn updated_line(addr: &str) -> String {
-    if dialect::is_terminal_style() {
+    if dialect::is_plain_mode() {
         format!("settings changed at {addr}")
     } else {
         format!("update broker config success, {addr}")
@@ -176,7 +176,7 @@ fn unreachable_line(BrokerState { address, stats, .. }: &BrokerState) -> Option<
 
 async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     // A terminal also shows the nodes that are down. Scripts get only the registered brokers, as from RocketMQ's tool.
-    if dialect::is_terminal_style() && !args.more_stats {
+    if dialect::is_plain_mode() && !args.more_stats {
         let state = ClusterState::read(cx, args.cluster.as_deref()).await?;
         let failures = state
             .nodes()

@@ -94,7 +94,7 @@ pub(crate) async fn set_mode_at(
     )
     .await?;
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
-        .lines(done.iter().map(|addr| dialect::success("set consume mode", addr)))
+        .lines(done.iter().map(|addr| dialect::success_message("set consume mode", addr)))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
         .with_failures(failures))
 }

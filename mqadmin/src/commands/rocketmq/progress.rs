@@ -164,7 +164,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         json["received"] = json_rows(&received, consume_mode::COLUMNS);
         report = report
             .line("")
-            .line(if dialect::is_terminal_style() {
+            .line(if dialect::is_plain_mode() {
                 "The group receives single messages:"
             } else {
                 "It receives single messages:"
@@ -173,7 +173,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     }
     // Plain mode (the output style for terminals) applies when `group describe` calls this function. That command has
     // the totals in its first line, so omit them here.
-    if dialect::is_terminal_style() {
+    if dialect::is_plain_mode() {
         return Ok(report.with_json(json));
     }
     Ok(report

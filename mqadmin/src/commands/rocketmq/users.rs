@@ -163,7 +163,9 @@ pub(crate) async fn change_everywhere(
         change,
     )
     .await?;
-    let lines = addrs.iter().map(|addr| dialect::success(operation, addr));
+    let lines = addrs
+        .iter()
+        .map(|addr| dialect::success_message(operation, addr));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
         .with_failures(failures)

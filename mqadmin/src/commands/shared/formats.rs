@@ -137,7 +137,7 @@ impl Charset {
 
     /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
     pub(crate) fn line_at(self, broker: &str, message: &Delivery, with_body: bool) -> String {
-        if with_body && dialect::is_terminal_style() {
+        if with_body && dialect::is_plain_mode() {
             self.terminal_line(broker, message)
         } else {
             self.rocketmq_style_line(broker, message, with_body)
