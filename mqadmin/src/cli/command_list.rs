@@ -139,7 +139,7 @@ pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static
 }
 
 /// Flat commands, each with the noun and verb that do the same job but take different options.
-const SUPERSEDED: &[(&str, &str)] = &[
+const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
     ("updateTopic", "topic alter"),
     ("updateTopicPerm", "topic alter"),
     ("deleteTopic", "topic delete"),
@@ -179,12 +179,13 @@ const SUPERSEDED: &[(&str, &str)] = &[
 
 /// The noun and the verb that do the job of a flat command.
 pub(crate) fn verb_for(flat: &str) -> Option<String> {
+    // First look for a verb that is merely an alias of the flat command, and so is not the noun's own command.
     let alias = NOUNS.iter().rev().find_map(|noun| {
         let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
         Some(format!("{} {verb}", noun.name))
     });
-    let superseded = SUPERSEDED.iter().find(|(name, _)| *name == flat);
-    alias.or_else(|| superseded.map(|(_, verb)| (*verb).to_owned()))
+    let equivalent = NOUN_VERB_EQUIVALENTS.iter().find(|(name, _)| *name == flat);
+    alias.or_else(|| equivalent.map(|(_, verb)| (*verb).to_owned()))
 }
 
 /// The parsers of all nouns and flat commands, from which the completion script is generated.
@@ -225,7 +226,7 @@ pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
 }
 
 /// Suggests a command for an unknown name.
-pub(crate) fn similar(name: &str) -> Option<&'static str> {
+pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
     let near = most_similar(name, known().chain(aliases)).and_then(find);
@@ -241,8 +242,8 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
         .or_else(|| shortest_containing().filter(|_| name.len() > 2))
 }
 
-/// The command at the start of these words, and the remaining words. `create topic` and `topic create` mean
-/// createTopic.
+/// Splits a command line into its flat command and the remaining words. The name may be typed as two words in either
+/// order: `create topic` and `topic create` both find `createTopic`.
 pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
     let two_word_match = rest.split_first().and_then(|(second, rest)| {
@@ -250,7 +251,7 @@ pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &
             find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
         Some((spec, rest))
     });
-    // `export metadata` is exportMetadata, although `export` is a command too.
+    // A one-word match wins, except for `export`: `export metadata` means `exportMetadata`.
     let one_word_match =
         find(first).filter(|spec| spec.name != "export" || two_word_match.is_none());
     one_word_match.map(|spec| (spec, rest)).or(two_word_match)

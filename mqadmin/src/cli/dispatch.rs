@@ -48,10 +48,11 @@ pub(crate) struct Invocation<'w> {
 }
 
 impl Invocation<'_> {
+    /// The command's clap parser. Its help normally hides the options that all commands share.
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
-        // Keep the common options in the help in two cases: scripts written for RocketMQ read the help of flat
-        // commands, and `context add` saves these options.
+        // Show the shared options after all in two cases: scripts written for RocketMQ read the help of flat commands,
+        // and `context add` (`SavesAccess`) exists to save these options.
         let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
         if is_for_script || self.spec.run.mode() == Mode::SavesAccess {
             return parser;
@@ -112,8 +113,9 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
         Some(Invocation { spec, name, words })
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
-        // No verb matches. `groups` is a flat command too, but `groups lst` is a mistyped verb, so after a noun the
-        // flat reading counts only if its name takes both words.
+        // No verb matches. If a noun is followed by a word, as in `groups lst`, that word is probably a mistyped verb.
+        // So do not read the line as the flat command `groups` with an argument: accept a flat command only if its name
+        // is made of both words.
         let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
         return flat.filter(|flat| !is_wrong_verb || flat.words == words);
     };
@@ -126,21 +128,22 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // The flat command rejects the line. If the verb does too, choose whose error to show: the verb's if a positional
-    // name follows, or if the verb was typed exactly and the error is not an unknown argument.
+    // The flat command rejects the line, so use the verb if it accepts the line. If both reject it, choose whose error
+    // to show: the verb's if a positional name follows, or if the verb was typed exactly and its error is not an
+    // unknown argument.
     let is_exact = verb
         .spec
         .name
         .eq_ignore_ascii_case(&format!("{first} {second}"));
     let begins_with_name = words.first().is_some_and(|word| !word.starts_with('-'));
-    let is_verb = match verb.check_syntax() {
+    let prefers_verb = match verb.check_syntax() {
         Ok(()) => true,
         Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument => {
             begins_with_name
         }
         Err(_) => begins_with_name || is_exact,
     };
-    Some(if is_verb { verb } else { flat })
+    Some(if prefers_verb { verb } else { flat })
 }
 
 #[cfg(test)]

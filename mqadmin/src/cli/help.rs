@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Command};
 use minimq_common::similar::most_similar;
 
-use super::command_list::{families, similar, verb_for, verbs};
+use super::command_list::{families, similar_flat_command, verb_for, verbs};
 use super::dispatch::{SYNONYMS, verb_of};
 use crate::commands::nouns::{NOUNS, Noun, Verb};
 use crate::failure::Failure;
@@ -26,8 +26,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// Each suggestion, with the words that trigger it. Unlike synonyms, these words may mean something else, so the
-/// command is only suggested, not run.
+/// Each suggestion, with the typed words that trigger it. A word in `SYNONYMS` runs its verb. These words are
+/// ambiguous, so their command is only suggested.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),
@@ -151,7 +151,7 @@ pub(crate) fn common_options() -> String {
         .to_string()
 }
 
-pub(crate) fn of_noun(noun: &Noun) -> String {
+pub(crate) fn noun_help(noun: &Noun) -> String {
     let name = noun.name;
     let verbs =
         String::from_iter(verbs(noun).map(|(verb, spec)| format!("  {verb:<9} {}\n", spec.about)));
@@ -172,9 +172,9 @@ pub(crate) fn flat_commands() -> String {
 }
 
 /// The error lines for an unknown command, with a suggestion if there is one.
-pub(crate) fn unknown(words: &[String]) -> Vec<String> {
+pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
     let name = words.first().map_or("", String::as_str);
-    let question = |suggestion: Option<String>| {
+    let did_you_mean = |suggestion: Option<String>| {
         suggestion
             .map(|suggestion| format!(" Did you mean {suggestion}?"))
             .unwrap_or_default()
@@ -183,32 +183,35 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
     // A known noun with an unknown verb: suggest one of its verbs, else the only noun that has this verb, else a
     // similar flat command.
     if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
-        let suggestion = near_verb(noun, word)
-            .or_else(|| with_any_noun(word).filter(|_| count_nouns_with(word) == 1))
-            .or_else(|| similar(&format!("{}{word}", noun.name)).map(preferred_name));
-        let suggestion = question(suggestion);
+        let suggestion = suggest_verb(noun, word)
+            .or_else(|| first_command_with_verb(word).filter(|_| count_nouns_with(word) == 1))
+            .or_else(|| similar_flat_command(&format!("{}{word}", noun.name)).map(preferred_name));
+        let suggestion = did_you_mean(suggestion);
         let mut lines = vec![no_such_command(&format!("{name} {word}")) + &suggestion];
-        lines.extend(of_noun(noun).lines().map(str::to_owned));
+        lines.extend(noun_help(noun).lines().map(str::to_owned));
         return lines;
     }
     // Otherwise guess, in this order: the first word is a verb; it is a misspelt noun; the second word is a verb of
     // only one noun; the first word resembles a flat command; it resembles a verb.
     let misspelt = || {
-        let noun = Noun::named(nearest(name, NOUNS.iter().flat_map(Noun::names).collect())?)?;
-        let with_verb = word.as_ref().and_then(|word| near_verb(noun, word));
+        let noun = Noun::named(closest_spelling(
+            name,
+            NOUNS.iter().flat_map(Noun::names).collect(),
+        )?)?;
+        let with_verb = word.as_ref().and_then(|word| suggest_verb(noun, word));
         Some(with_verb.unwrap_or_else(|| noun.name.to_owned()))
     };
     let by_verb = || {
         word.as_ref()
             .filter(|word| count_nouns_with(word) == 1)
-            .and_then(|word| with_any_noun(word))
+            .and_then(|word| first_command_with_verb(word))
     };
-    let related = || NOUNS.iter().find_map(|noun| near_verb(noun, name));
-    let suggestion = with_any_noun(name)
+    let related = || NOUNS.iter().find_map(|noun| suggest_verb(noun, name));
+    let suggestion = first_command_with_verb(name)
         .or_else(misspelt)
         .or_else(by_verb)
         .or_else(|| {
-            similar(name).map(|flat| {
+            similar_flat_command(name).map(|flat| {
                 if is_flat(name) {
                     flat.to_owned()
                 } else {
@@ -218,7 +221,7 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
         })
         .or_else(related);
     vec![
-        no_such_command(name) + &question(suggestion),
+        no_such_command(name) + &did_you_mean(suggestion),
         "  try: mqadmin --help".to_owned(),
     ]
 }
@@ -260,7 +263,7 @@ fn preferred_name(flat: &str) -> String {
 }
 
 /// The command that is nearest to this verb of a noun, in meaning or in spelling.
-fn near_verb(noun: &Noun, word: &str) -> Option<String> {
+fn suggest_verb(noun: &Noun, word: &str) -> Option<String> {
     let noun_verbs = || noun.verbs.iter().map(Verb::word);
     let related = RELATED
         .iter()
@@ -274,12 +277,12 @@ fn near_verb(noun: &Noun, word: &str) -> Option<String> {
     let synonyms = SYNONYMS.iter().copied().flatten().copied();
     let known = noun_verbs().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
     related.or_else(|| {
-        let (verb, _) = verb_of(noun, nearest(word, known.collect())?)?;
+        let (verb, _) = verb_of(noun, closest_spelling(word, known.collect())?)?;
         Some(format!("{} {verb}", noun.name))
     })
 }
 
-fn nearest(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
+fn closest_spelling(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
     let sorted_letters = |word: &str| {
         let mut letters = Vec::from_iter(word.chars());
         letters.sort_unstable();
@@ -301,8 +304,8 @@ fn count_nouns_with(verb: &str) -> usize {
         .count()
 }
 
-/// The first noun that has this verb, with the verb.
-fn with_any_noun(verb: &str) -> Option<String> {
+/// The command `NOUN VERB` for the first noun that has this verb.
+fn first_command_with_verb(verb: &str) -> Option<String> {
     let noun = NOUNS.iter().find(|noun| verb_of(noun, verb).is_some())?;
     Some(format!("{} {verb}", noun.name))
 }

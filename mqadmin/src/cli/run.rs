@@ -1,5 +1,6 @@
 //! The entry point of `mqadmin`: resolves and parses the command, asks for confirmation if it is destructive, runs it,
-//! prints its report, and returns the exit status.
+//! prints its report, and returns the exit status. A command is either one word, as in RocketMQ (`deleteTopic`), or a
+//! noun and a verb (`topic delete`).
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -47,19 +48,19 @@ fn main(arguments: &[String]) -> u8 {
         ["help", "options"] => print_and_succeed(&help::common_options()),
         ["help", ..] => help_for(&arguments[1..]),
         _ => {
-            let (leading, line) = arguments.split_at(leading_len(&words));
+            let (leading, line) = arguments.split_at(count_leading_options(&words));
             run_command(line, leading)
         }
     }
 }
 
 /// The number of words that common options take before the command.
-fn leading_len(words: &[&str]) -> usize {
+fn count_leading_options(words: &[&str]) -> usize {
     let selects_name_servers =
         |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
     let mut rest = words;
     loop {
-        // Each pattern requires one further word, which may be the command.
+        // Skip an option only if a word follows it, so that one is left for the command.
         rest = match rest {
             [option, _, _, ..] if selects_name_servers(option) => &rest[2..],
             ["--json", _, ..] => &rest[1..],
@@ -82,9 +83,12 @@ fn run_command(line: &[String], leading: &[String]) -> u8 {
             let is_rocketmq_style = line
                 .first()
                 .is_some_and(|word| call.is_rocketmq_style(word));
-            finish(&call.name, perform(&call, leading, is_rocketmq_style))
+            report_outcome(
+                &call.name,
+                confirm_and_run(&call, leading, is_rocketmq_style),
+            )
         }
-        None => without_command(line),
+        None => handle_missing_command(line),
     }
 }
 
@@ -93,17 +97,19 @@ fn print_and_succeed(text: &str) -> u8 {
     0
 }
 
-/// Explains a noun, or says that the command is unknown.
-fn without_command(words: &[String]) -> u8 {
+/// Prints the help of a noun that was typed without a verb, or else says that the command is unknown.
+fn handle_missing_command(words: &[String]) -> u8 {
     if let [first, rest @ ..] = words
         && let Some(noun) = Noun::named(first)
         && rest
             .iter()
             .all(|word| ["-h", "--help", "help"].contains(&word.as_str()))
     {
-        return print_and_succeed(&help::of_noun(noun));
+        return print_and_succeed(&help::noun_help(noun));
     }
-    help::unknown(words).iter().for_each(|line| warn(line));
+    help::unknown_command_lines(words)
+        .iter()
+        .for_each(|line| warn(line));
     1
 }
 
@@ -113,21 +119,21 @@ fn help_for(words: &[String]) -> u8 {
             let _ = call.parser().print_help();
             0
         }
-        None => without_command(words),
+        None => handle_missing_command(words),
     }
 }
 
 /// Parses the options, asks for confirmation if needed, runs the command and prints its report. `is_rocketmq_style`
 /// says that it was typed by its RocketMQ name, such as `deleteTopic`; it then keeps RocketMQ's wording and gets no
 /// `precheck`.
-fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
+fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.form();
-    // Use plain words instead of RocketMQ's terms for a person at a terminal. The web console never does: its pages
-    // must not depend on where it was started.
+    // Use plain words instead of RocketMQ's terms for a person at a terminal. `mqadmin console` is exempt: its web
+    // pages must not depend on whether it was started from a terminal.
     let is_for_person =
         form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);
@@ -156,7 +162,7 @@ fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -
     for warning in ineffective_option_warnings(spec.run.mode(), &common, &line) {
         warn(&format!("mqadmin {}: warning: {warning}", call.name));
     }
-    let report = execute(call, common, &matches, with_plan)?;
+    let report = execute(call, common, &matches, with_dry_run_plan)?;
     print(&report.to_string_in(form, false))?;
     // The precheck's warnings were printed above.
     Ok(report.without_warnings(precheck_report.warnings()))
@@ -164,7 +170,8 @@ fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -
 
 fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
     let mut common = CommonArgs::from_arg_matches(matches)?;
-    // A broken saved context must not stop the `context` commands that repair it.
+    // Load the saved connection settings (the "context"), except for the `context` commands, which must work to repair
+    // broken ones.
     if !nouns::context::NOUN.owns(spec) {
         common.load_context()?;
     }
@@ -182,7 +189,7 @@ fn precheck(call: &Invocation<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 /// Prints warnings and errors, and returns the exit status.
-fn finish(name: &str, outcome: Outcome) -> u8 {
+fn report_outcome(name: &str, outcome: Outcome) -> u8 {
     match outcome {
         Ok(report) => {
             for warning in report.warnings() {
@@ -249,10 +256,10 @@ fn execute(
                 cx.prefetched_clusters.replace(clusters);
             }
         }
-        let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| finish_report(&cx, report));
+        let outcome = run_and_collect_warnings(call.spec, &cx, matches).await.map(|report| finish_report(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
-            // A topic also has no route while all its broker sets are down, so check for such sets. If that fails, the
-            // first failure says enough.
+            // A topic also has no route while all its broker sets are down. Look for sets that are down, which records
+            // them as unreached. An error here would add nothing to the command's own.
             let _ = cx.expect_all_sets(Needs::AnyMember).await;
         }
         // Print the unreached sets here: a command that has failed has no report to list them.
@@ -272,7 +279,11 @@ fn execute(
 }
 
 /// Runs the command, and adds the warnings and unreached sets that `cx.reach` has collected to its report.
-async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
+async fn run_and_collect_warnings(
+    spec: &CommandSpec,
+    cx: &Context,
+    matches: &ArgMatches,
+) -> Outcome {
     Ok(spec
         .run
         .run(cx, matches)
@@ -281,8 +292,8 @@ async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> O
         .with_failures(cx.reach.take_unreached()))
 }
 
-/// For a dry run, returns the requests that would have been sent.
-fn with_plan(cx: &Context, report: Report) -> Report {
+/// In a dry run, turns the report into one of the requests that would have been sent.
+fn with_dry_run_plan(cx: &Context, report: Report) -> Report {
     if cx.dry_run {
         dry_run::dry_run_report(report, &cx.admin, &cx.planned_resizes.take())
     } else {

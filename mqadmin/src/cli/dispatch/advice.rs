@@ -16,7 +16,7 @@ const GUIDES: &str = "README.md README.zh-CN.md docs/start docs/concepts docs/de
 const OTHER_PAGES: &str =
     "docs broker/README.md client/README.md filtersrv/README.md mqadmin/README.md proxy/README.md";
 
-/// Files that name flat commands without advising them.
+/// Files that mention flat names without recommending them.
 const EXEMPT: &[&str] = &[
     "mqadmin/src/syntax/rocketmq_spellings.rs",
     "mqadmin/src/cli/command_list.rs",
@@ -25,7 +25,7 @@ const EXEMPT: &[&str] = &[
     "broker/src/requests/outgoing/peers.rs",
 ];
 
-/// Lines that need a flat name.
+/// Source lines that are allowed to contain a flat name.
 const EXEMPT_LINES: &[&str] = &[
     // The suggested retry needs options that the noun-verb command lacks.
     "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp}",
@@ -64,8 +64,8 @@ fn user_visible_text(path: &Path) -> String {
         .filter(|_| !path.iter().any(is_test));
     let mut readable = String::new();
     for line in code.unwrap_or_default().lines().map(str::trim) {
-        let starts = ["//", "name: \"", "example: \"", "Verb::Alias("];
-        if starts.iter().any(|start| line.starts_with(start))
+        let skipped_prefixes = ["//", "name: \"", "example: \"", "Verb::Alias("];
+        if skipped_prefixes.iter().any(|start| line.starts_with(start))
             || EXEMPT_LINES.iter().any(|exempt| line.contains(exempt))
         {
             continue;
@@ -94,7 +94,7 @@ fn recommended_commands(text: &str) -> Vec<&str> {
             .split(['`', '\n', '|', '#', '>', ';', '\\'])
             .next()
     });
-    // Pages also show errors, which begin with the command and a colon.
+    // Skip sample error output, which has the form `mqadmin COMMAND: …`.
     commands.filter(|command| !command.contains(": ")).collect()
 }
 
@@ -117,21 +117,21 @@ fn is_known(advice: &str) -> bool {
     !matches!(call.check_syntax(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
 }
 
-/// The flat names in a text that have a verb, each with that verb.
+/// Describes each flat name in `text` that has a noun-verb replacement.
 fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();
-    // `status` belongs with `top` and `console`, which have no noun.
+    // `status` is meant to be used without a noun, like `top` and `console`.
     for name in all().map(|spec| spec.name).filter(|name| *name != "status") {
         // A lower-case name such as `send` is also an ordinary word, so it counts only after `mqadmin `.
-        let is_ordinary = name == name.to_lowercase();
+        let is_ordinary_word = name == name.to_lowercase();
         let is_advised = |(at, _): (usize, &str)| {
             let (before, after) = (&text[..at], &text[at + name.len()..]);
             let is_prefix_of_error = before.ends_with(TOOL) && after.starts_with(':');
             !before.ends_with(is_in_word)
                 && !after.starts_with(is_in_word)
                 && !is_prefix_of_error
-                && (!is_ordinary || before.ends_with(TOOL))
+                && (!is_ordinary_word || before.ends_with(TOOL))
         };
         if text.match_indices(name).any(is_advised) {
             found.extend(verb_for(name).map(|verb| format!("{name}, which is now `{verb}`")));
@@ -160,13 +160,13 @@ fn each_command_that_errors_and_pages_advise_exists() {
     )) {
         for advice in recommended_commands(&user_visible_text(&path)) {
             count += 1;
-            // One page shows what a typing mistake leads to.
+            // `updateTopik` is a deliberate typo in the documentation.
             if !is_known(advice) && advice != "updateTopik" {
                 unknown.push(format!("{}: {advice}", path.display()));
             }
         }
     }
-    // The minimum count proves that the search finds the advice at all.
+    // The minimum count guards against a broken search that finds nothing to check.
     assert!(count > 300 && unknown.is_empty(), "{count}: {unknown:#?}");
 }
 
@@ -177,7 +177,7 @@ fn errors_advise_no_flat_command_that_has_a_verb() {
 
 #[test]
 fn guides_teach_no_flat_command_that_has_a_verb() {
-    // Those who come from RocketMQ or an old release know the flat names.
+    // Migration and upgrade guides may use flat names, since their readers know those.
     let is_about_old_tools = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.contains("migrat") || name.contains("upgrad")

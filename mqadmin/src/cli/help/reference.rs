@@ -1,5 +1,8 @@
 //! Generates `docs/reference/commands.md` from the declarations of `mqadmin`'s commands, and tests that the page is up
 //! to date.
+//!
+//! Commands have two forms: noun and verb (`topic list`), and *flat* single words (`topicList`), which are grouped into
+//! families.
 
 use std::fmt::Write as _;
 
@@ -20,7 +23,7 @@ tool, with the same options. `mqadmin help COMMAND` prints the same facts in a t
 ";
 
 /// Keeps Markdown from reading a help text as markup.
-fn escaped(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let mut is_code = false;
     let mut out = String::new();
     for letter in text.chars() {
@@ -34,14 +37,14 @@ fn escaped(text: &str) -> String {
 }
 
 /// An argument as the table shows it, such as `-t, --topic X` or `NAME...`.
-fn spelling(arg: &Arg) -> String {
+fn arg_syntax(arg: &Arg) -> String {
     if arg.is_positional() {
-        let more = if matches!(arg.get_action(), ArgAction::Append) {
+        let ellipsis = if matches!(arg.get_action(), ArgAction::Append) {
             "..."
         } else {
             ""
         };
-        return format!("{}{more}", name_of(arg));
+        return format!("{}{ellipsis}", name_of(arg));
     }
     let short = arg.get_short().map(|letter| format!("-{letter}, "));
     let value = match arg.get_value_names() {
@@ -59,7 +62,12 @@ fn option_table(options: &[&Arg]) -> String {
         if let ([default], true) = (arg.get_default_values(), takes_value(arg)) {
             _ = write!(help, " [default: {}]", default.display());
         }
-        _ = writeln!(table, "| `{}` | {} |", spelling(arg), escaped(&help));
+        _ = writeln!(
+            table,
+            "| `{}` | {} |",
+            arg_syntax(arg),
+            escape_markdown(&help)
+        );
     }
     table
 }
@@ -69,8 +77,8 @@ fn synopsis(name: &str, options: &[&Arg]) -> String {
     let mut line = name.to_owned();
     for arg in options {
         _ = match (arg.is_positional(), arg.is_required_set()) {
-            (true, true) => write!(line, " {}", spelling(arg)),
-            (true, false) => write!(line, " [{}]", spelling(arg)),
+            (true, true) => write!(line, " {}", arg_syntax(arg)),
+            (true, false) => write!(line, " [{}]", arg_syntax(arg)),
             (false, true) => write!(line, " --{} X", name_of(arg)),
             (false, false) => Ok(()),
         };
@@ -79,17 +87,17 @@ fn synopsis(name: &str, options: &[&Arg]) -> String {
 }
 
 /// The Markdown section of one command.
-fn entry(name: &str, spec: &CommandSpec) -> String {
+fn command_section(name: &str, spec: &CommandSpec) -> String {
     let parser = spec.to_clap_as(name);
-    let own = parser
+    let specific_args = parser
         .get_arguments()
         .filter(|arg| is_command_specific(arg) && !arg.is_hide_set());
-    let mut options = Vec::from_iter(own);
+    let mut options = Vec::from_iter(specific_args);
     options.sort_by_key(|arg| !arg.is_positional());
     let mut text = format!(
         "\n### {name}\n\n`{}`: {}.",
         synopsis(name, &options),
-        escaped(spec.about)
+        escape_markdown(spec.about)
     );
     if spec.confirmation.is_some() {
         text.push_str(" Asks first on a terminal.");
@@ -128,24 +136,27 @@ fn page() -> String {
     for noun in NOUNS {
         _ = writeln!(page, "\n## {}", noun.name);
         for (verb, spec) in verbs(noun) {
-            page.push_str(&entry(&format!("{} {verb}", noun.name), spec));
+            page.push_str(&command_section(&format!("{} {verb}", noun.name), spec));
             documented_as_verbs.push(spec.name);
         }
     }
     page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n| family | commands |\n|---|---|\n");
     // A flat command that is merely another name of a verb links to that verb, and gets no section of its own.
-    let same_verb = |spec: &CommandSpec| {
+    let aliased_verb = |spec: &CommandSpec| {
         verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))
     };
     for (family, specs) in families() {
-        let links = specs
-            .iter()
-            .map(|spec| link(same_verb(spec).as_deref().unwrap_or(spec.name), spec.name));
+        let links = specs.iter().map(|spec| {
+            link(
+                aliased_verb(spec).as_deref().unwrap_or(spec.name),
+                spec.name,
+            )
+        });
         _ = writeln!(page, "| {family} | {} |", Vec::from_iter(links).join(", "));
     }
     for spec in families().into_iter().flat_map(|(_, specs)| specs) {
-        if same_verb(spec).is_none() {
-            page.push_str(&entry(spec.name, spec));
+        if aliased_verb(spec).is_none() {
+            page.push_str(&command_section(spec.name, spec));
         }
     }
     page
