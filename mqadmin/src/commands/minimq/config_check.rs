@@ -42,7 +42,7 @@ async fn check(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     refuse_without(args.role.is_some() && args.file.is_none(), "--role", "FILE")?;
     match args.file.as_deref() {
         Some(path) => check_file(args, path),
-        None => compare(cx, args).await,
+        None => compare_running_brokers(cx, args).await,
     }
 }
 
@@ -175,7 +175,7 @@ async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap
     Ok(settings)
 }
 
-async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
+async fn compare_running_brokers(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let members = cx.members(args.cluster.as_deref()).await?;
     let (settings, failures) = cx
         .fan_out_to_brokers(&members, |member| settings_of(cx, &member.addr))
@@ -186,7 +186,7 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
             failures.join("; ")
         )));
     }
-    let findings = findings(&settings);
+    let findings = find_problems(&settings);
     let json: Vec<_> = findings
         .iter()
         .map(|finding| json!({ "what": finding.what, "why": finding.why }))
@@ -209,7 +209,7 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     Ok(report.with_failures(failures))
 }
 
-fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Finding> {
+fn find_problems(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Finding> {
     let mut found = Vec::new();
     let clusters: BTreeSet<&str> = settings
         .iter()
@@ -240,30 +240,30 @@ fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Find
     }
     // Then check each broker by itself. A master has the broker id 0.
     for (member, table) in settings {
-        let is = |key: &str, value: &str| {
+        let has_value = |key: &str, value: &str| {
             table
                 .get(key)
                 .is_some_and(|v| v.eq_ignore_ascii_case(value))
         };
-        let mut add = |what: String, why| {
+        let mut add_finding = |what: String, why| {
             found.push(Finding {
                 what: format!("{}: {what}", member.addr),
                 why,
             })
         };
-        if is("brokerRole", "SYNC_MASTER")
-            && !is(NEEDS_NO_SLAVE, "true")
+        if has_value("brokerRole", "SYNC_MASTER")
+            && !has_value(NEEDS_NO_SLAVE, "true")
             && !settings
                 .iter()
                 .any(|(other, _)| other.broker_name == member.broker_name && other.id != 0)
         {
-            add(
+            add_finding(
                 "brokerRole=SYNC_MASTER and no slave is registered".to_owned(),
                 "every send is answered SLAVE_NOT_AVAILABLE; start a slave, or set ASYNC_MASTER",
             );
         }
-        if is("brokerRole", "SLAVE") != (member.id != 0) {
-            add(
+        if has_value("brokerRole", "SLAVE") != (member.id != 0) {
+            add_finding(
                 format!(
                     "brokerRole={} and broker id {}",
                     table.get("brokerRole").cloned().unwrap_or_default(),
@@ -274,7 +274,7 @@ fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Find
         }
         let ip = member.addr.rsplit_once(':').map_or("", |(host, _)| host);
         if ["0.0.0.0", "[::]"].contains(&ip) {
-            add(
+            add_finding(
                 "advertises an address that nobody can connect to".to_owned(),
                 "set brokerIP1 to an address that clients reach",
             );
@@ -320,7 +320,7 @@ mod tests {
                 table(&[("maxMessageSize", "1"), ("brokerRole", "ASYNC_MASTER")]),
             ),
         ];
-        let texts: Vec<String> = findings(&settings)
+        let texts: Vec<String> = find_problems(&settings)
             .into_iter()
             .map(|finding| finding.what)
             .collect();

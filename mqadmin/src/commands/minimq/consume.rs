@@ -51,8 +51,8 @@ struct ConsumeArgs {
     #[arg(short, long)]
     file: Option<String>,
     /// How a message is written: text, body (and a line end), or json [default: text]
-    #[arg(long, value_parser = variant::<Layout>)]
-    each: Option<Layout>,
+    #[arg(long, value_parser = variant::<MessageFormat>)]
+    each: Option<MessageFormat>,
     /// Maximum number of messages; 0: no limit
     #[arg(short = 'c', long, default_value = "0", value_parser = integer::<u64>)]
     max: u64,
@@ -66,7 +66,7 @@ struct ConsumeArgs {
 
 /// How a message is written.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Layout {
+enum MessageFormat {
     Text,
     Body,
     Json,
@@ -75,31 +75,34 @@ enum Layout {
 /// Writes consumed messages.
 struct Output<'g> {
     path: Option<&'g str>,
-    /// Opened for the first message, so that a command that fails at once leaves the old file.
+    /// Created only when the first message is written, so that a command that fails early does not truncate an existing
+    /// file.
     file: Option<std::io::BufWriter<std::fs::File>>,
-    layout: Layout,
+    message_format: MessageFormat,
     written: u64,
     max_messages: u64,
 }
 
 impl<'g> Output<'g> {
-    fn from_args(args: &'g ConsumeArgs, form: OutputFormat) -> Result<Self, Failure> {
+    fn from_args(args: &'g ConsumeArgs, output_format: OutputFormat) -> Result<Self, Failure> {
         let path = args.file.as_deref().filter(|path| *path != "-");
-        let layout = match (args.each, form) {
-            (Some(Layout::Text | Layout::Body), OutputFormat::Json) if path.is_none() => {
+        let message_format = match (args.each, output_format) {
+            (Some(MessageFormat::Text | MessageFormat::Body), OutputFormat::Json)
+                if path.is_none() =>
+            {
                 return Err(Failure::Usage(
                     "--each and --output json ask for different forms: give only one of them"
                         .to_owned(),
                 ));
             }
-            (Some(layout), _) => layout,
-            (None, OutputFormat::Json) => Layout::Json,
-            (None, OutputFormat::Text) => Layout::Text,
+            (Some(message_format), _) => message_format,
+            (None, OutputFormat::Json) => MessageFormat::Json,
+            (None, OutputFormat::Text) => MessageFormat::Text,
         };
         Ok(Self {
             path,
             file: None,
-            layout,
+            message_format,
             written: 0,
             max_messages: match args.max {
                 0 => u64::MAX,
@@ -108,7 +111,7 @@ impl<'g> Output<'g> {
         })
     }
 
-    fn open(&mut self) -> Result<(), Failure> {
+    fn open_file_if_needed(&mut self) -> Result<(), Failure> {
         if let Some(path) = self.path.filter(|_| self.file.is_none()) {
             let file = std::fs::File::create(path).map_err(cannot("write", path))?;
             self.file = Some(std::io::BufWriter::new(file));
@@ -116,7 +119,7 @@ impl<'g> Output<'g> {
         Ok(())
     }
 
-    fn is_full(&self) -> bool {
+    fn has_reached_max(&self) -> bool {
         self.written >= self.max_messages
     }
 
@@ -124,25 +127,26 @@ impl<'g> Output<'g> {
         // Control characters are escaped, except in raw bodies that go to a file or a pipe.
         let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
-        let mut bytes = match self.layout {
-            Layout::Body if is_on_terminal() => escaped(&String::from_utf8_lossy(message.body())),
-            Layout::Body => message.body().to_vec(),
-            Layout::Json => escaped(&message_json(message).to_string()),
-            Layout::Text if self.path.is_some() => escaped(&Charset::Utf8.rocketmq_style_line(
-                &message.queue().broker_name,
-                message,
-                true,
-            )),
-            Layout::Text => escaped(&message_line(message, true)),
+        // The argument `true` below includes the body in the line.
+        let mut bytes = match self.message_format {
+            MessageFormat::Body if is_on_terminal() => {
+                escaped(&String::from_utf8_lossy(message.body()))
+            }
+            MessageFormat::Body => message.body().to_vec(),
+            MessageFormat::Json => escaped(&message_json(message).to_string()),
+            MessageFormat::Text if self.path.is_some() => escaped(
+                &Charset::Utf8.rocketmq_style_line(&message.queue().broker_name, message, true),
+            ),
+            MessageFormat::Text => escaped(&message_line(message, true)),
         };
         bytes.push(b'\n');
         self.written += 1;
-        self.open()?;
+        self.open_file_if_needed()?;
         match &mut self.file {
             Some(file) => file
                 .write_all(&bytes)
                 .map_err(|error| Failure::io("cannot write the message", error)),
-            None if self.layout == Layout::Body => std::io::stdout()
+            None if self.message_format == MessageFormat::Body => std::io::stdout()
                 .lock()
                 .write_all(&bytes)
                 .map_err(|_| Failure::ReaderGone),
@@ -151,7 +155,7 @@ impl<'g> Output<'g> {
     }
 
     fn finish(mut self) -> Outcome {
-        self.open()?;
+        self.open_file_if_needed()?;
         let (Some(path), Some(file)) = (self.path, &mut self.file) else {
             return Ok(Report::already_printed());
         };
@@ -171,6 +175,7 @@ impl<'g> Output<'g> {
 /// a member of a group (`-g`).
 async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let topic = &args.topic;
+    // `--idle` requires `--group`.
     refuse_without(
         args.idle.is_some() && args.group.is_none(),
         "--idle",
@@ -193,16 +198,16 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     // Mark the result as incomplete if brokers that may have the topic are down.
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
-    for set in route
+    for queue_data in route
         .data
         .queue_datas
         .iter()
-        .filter(|set| !perm::is_readable(set.perm))
+        .filter(|queue_data| !perm::is_readable(queue_data.perm))
     {
         cx.reach.warn(format!(
             "the messages at {} are left out, because topic {topic} is {} there",
-            set.broker_name,
-            dialect::permission(set.perm)
+            queue_data.broker_name,
+            dialect::permission(queue_data.perm)
         ));
     }
     if let Some(path) = args
@@ -231,13 +236,13 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     }
     let Some(group) = args.group.as_deref() else {
         for queue in route.readable.iter() {
-            if output.is_full() {
+            if output.has_reached_max() {
                 break;
             }
             let offsets = selection.offsets(cx, queue).await?;
             let write = |message| {
                 output.write(&message)?;
-                Ok(!output.is_full())
+                Ok(!output.has_reached_max())
             };
             selection.scan(cx, queue, offsets, write).await?;
         }
@@ -246,8 +251,8 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     consume_as_group(cx, args, group, &selection, output).await
 }
 
-/// Whether a group has had retries or dead letters. Only then do we subscribe to its retry topic, so that no offsets
-/// are committed for an empty one.
+/// Whether a group has ever had retries or dead letters. The command subscribes to the group's retry topic only then,
+/// so that it commits no offsets for an empty retry topic.
 async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
@@ -314,12 +319,15 @@ async fn consume_as_group(
     // The consumer must shut down even after a failure, or its queue locks would block the next run.
     let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
     // Queues that cannot be read matter only if fewer than `--max` messages were written.
-    let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
+    let failing = consumer
+        .failing()
+        .into_iter()
+        .filter(|_| !output.has_reached_max());
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // If nothing was written, report a permission error. The consumer only keeps retrying after one, so the topic would
-    // seem to be empty.
+    // The consumer retries permission errors without returning them from `poll`, so a forbidden topic would look empty.
+    // If nothing was written, look for such an error in the consumer's status.
     let mut errors = consumer
         .status()
         .problems
@@ -336,7 +344,7 @@ async fn consume_as_group(
     Ok(output.finish()?.with_failures(failing))
 }
 
-/// Polls, writes and commits until the output is full or no message has come for `idle`.
+/// Polls, writes and commits until `--max` messages are written or no message has come for `idle`.
 async fn copy_until_idle(
     consumer: &PullConsumer,
     topic: &str,
@@ -347,7 +355,7 @@ async fn copy_until_idle(
     let mut last_activity = Instant::now();
     let mut commit_failing_since = None;
     loop {
-        let polled = if output.is_full() {
+        let polled = if output.has_reached_max() {
             Vec::new()
         } else {
             consumer.poll(POLL_INTERVAL).await?
@@ -363,12 +371,12 @@ async fn copy_until_idle(
             }
             last_activity = Instant::now();
         }
-        // Commit only what was written.
+        // Flush before committing, so that no offset is committed for a message that is not in the file.
         if let Some(file) = &mut output.file {
             file.flush()
                 .map_err(|error| Failure::io("cannot write the messages", error))?;
         }
-        let is_done = output.is_full() || last_activity.elapsed() >= idle;
+        let is_done = output.has_reached_max() || last_activity.elapsed() >= idle;
         match consumer.commit().await {
             // Commits work again. Restart the idle timer, since the outage may have held messages back.
             Ok(()) if commit_failing_since.take().is_some() => last_activity = Instant::now(),

@@ -36,14 +36,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Send dead letters to their group again",
         example: "deadLetterReplay -g billing --all",
         confirmation: Some("delivers dead letters to the group again"),
-        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Replay).await),
+        run: &Run::of(async |cx, args: &HandleArgs| {
+            replay_or_discard(cx, args, Handling::Replay).await
+        }),
     },
     CommandSpec {
         name: "deadLetterDiscard",
         about: "Give up on dead letters, so that they no longer count",
         example: "deadLetterDiscard -g billing -k order-17",
         confirmation: Some("takes dead letters off the list without delivering them"),
-        run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Discard).await),
+        run: &Run::of(async |cx, args: &HandleArgs| {
+            replay_or_discard(cx, args, Handling::Discard).await
+        }),
     },
 ];
 
@@ -82,6 +86,7 @@ pub(crate) struct ShowArgs {
     max: usize,
 }
 
+/// Each column is `(heading, JSON field, cell)`. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<Letter>] = &[
     ("#Since", "stored", |letter| {
         formatted_cell(letter.stored_ms, text::time_or_na(letter.stored_ms))
@@ -119,15 +124,16 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             let why = "a selection and --max need a group, as in `mqadmin dlq list GROUP`";
             return Err(Failure::Usage(why.to_owned()));
         }
+        // Brokers that are down may have dead letters too. This makes the command report them, and exit as incomplete.
         cx.expect_all_sets(Needs::AnyMember).await?;
-        let (counts, missing) = counts(cx).await?;
+        let (counts, failures) = counts(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
             ("#Group", "group", |(group, _)| plain_cell(&**group)),
             ("#Dead Letters", "count", |(_, count)| plain_cell(*count)),
         ];
         return Ok(Report::default()
             .columns(&counts, columns)
-            .with_failures(missing));
+            .with_failures(failures));
     };
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
     let unhandled = DeadLetters::of(cx, group).await?;
@@ -135,14 +141,14 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
     let mut letters = unhandled
         .oldest(cx, selection, max + 1, &unhandled.bar(), Letter::of)
         .await?;
-    let (total, more) = (unhandled.count(), letters.len() > max);
+    let (total, has_more) = (unhandled.count(), letters.len() > max);
     letters.truncate(max);
     Ok(Report::default()
         .columns(&letters, COLUMNS)
         .wrap_json(
-            |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
+            |letters| json!({ "group": group, "total": total, "more": has_more, "letters": letters }),
         )
-        .line(summary(letters.len(), total, more))
+        .line(summary(letters.len(), total, has_more))
         .with_failures(unhandled.failures))
 }
 
@@ -164,11 +170,12 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     if letters.is_empty() && !selection.is_all() && unhandled.failures.is_empty() {
         return Err(unhandled.none_matches(group));
     }
-    let (total, more) = (unhandled.count(), letters.len() > args.max);
+    let (total, has_more) = (unhandled.count(), letters.len() > args.max);
     letters.truncate(args.max);
     let messages = Vec::from_iter(letters.iter().map(message_json));
-    let mut report =
-        Report::new(json!({ "group": group, "total": total, "more": more, "messages": messages }));
+    let mut report = Report::new(
+        json!({ "group": group, "total": total, "more": has_more, "messages": messages }),
+    );
     for message in &letters {
         let letter = Letter::of(message);
         let facts = [
@@ -187,7 +194,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
         report = report.line("");
     }
     Ok(report
-        .line(summary(letters.len(), total, more))
+        .line(summary(letters.len(), total, has_more))
         .with_failures(unhandled.failures))
 }
 
@@ -224,7 +231,11 @@ fn summary(shown: usize, total: i64, has_more: bool) -> String {
     format!("{shown} of {}.{hint}", text::count(total, "dead letter"))
 }
 
-pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
+pub(crate) async fn replay_or_discard(
+    cx: &Context,
+    args: &HandleArgs,
+    handling: Handling,
+) -> Outcome {
     let (group, selection) = (&args.group, &args.selection);
     // Require exactly one of `--all` and a selection. `is_all` means that no selecting option was given.
     if selection.is_all() != args.all {
@@ -241,18 +252,18 @@ pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
         Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // The query for connections fails if the group has no member online.
+    // Replayed messages wait if the group has no member online. The query for its connections fails in that case.
     let is_waiting = handling == Handling::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();
-    let waiting = is_waiting.then(|| {
+    let offline_hint = is_waiting.then(|| {
         let topic = name::retry_topic(group);
         format!("The group does not run. They wait in {topic}, which push consumers, receivers and `mqadmin topic consume -g` read. Other pull consumers do not.")
     });
     Ok(
         Report::new(json!({ "group": group, "count": count, "left": remaining }))
             .line(format!("{line}, left: {remaining}"))
-            .lines(waiting)
+            .lines(offline_hint)
             .with_failures(failures),
     )
 }

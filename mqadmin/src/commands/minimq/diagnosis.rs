@@ -1,4 +1,5 @@
-//! `cluster health`: shows the nodes of a cluster and its problems, with their effects and remedies.
+//! `mqadmin clusterDiagnose`, also called `cluster health`: shows the nodes of a cluster and its problems (*findings*),
+//! with their reasons and remedies. *Failures* are the checks that could not be made.
 
 use clap::Args;
 use serde_json::json;
@@ -45,6 +46,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
                 "severity": match finding.severity { Severity::Error => "error", Severity::Warning => "warning" },
                 "kind": finding.kind, "what": finding.subject, "reason": finding.reason, "remedy": finding.remedy,
             });
+            // The finding names a message that keeps a consumer group from advancing.
             if let Some(Blocker { queue, offset, id, keys }) = &finding.blocker {
                 json["message"] = json!({
                     "group": finding.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
@@ -54,6 +56,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             json
         })
         .collect();
+    // The table of nodes is printed only for a person at a terminal. The JSON output always has its data.
     let report = if dialect::is_plain_mode() {
         node_table::text(&state).line("")
     } else {

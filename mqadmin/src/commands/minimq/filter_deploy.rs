@@ -1,6 +1,10 @@
 //! The commands for named message filters. Deploying stores a WebAssembly module at the brokers as the next version of
 //! a name. Attaching makes a consumer group receive only those messages of a topic that such a module, or a `--where`
 //! expression, keeps.
+//!
+//! Every command concerns all broker sets (each a master and its slaves), and first registers that expectation with its
+//! `Context`, so that it exits with status 4 if a set has no running member. "Missed" sets are those at which a request
+//! has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -192,7 +196,7 @@ fn describe_error_policy(policy: &str) -> String {
     format!("If the filter fails, {effect}.")
 }
 
-/// One of [`FilterAttachment::ON_ERROR`].
+/// Parses `--on-error`, which must be one of [`FilterAttachment::ON_ERROR`].
 fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     let known = FilterAttachment::ON_ERROR;
     let found = known.iter().copied().find(|policy| *policy == text);
@@ -200,9 +204,16 @@ fn on_error(text: &str) -> Result<&'static str, WrongValue> {
 }
 
 /// Waits until the change has spread through the catalog (the cluster-wide store of settings), if there is one, and
-/// reports it. The report names the changed brokers, because one that has been down for long is unknown to the name
-/// servers and cannot be reported as missed.
-async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remedy: &str) -> Report {
+/// reports it.
+///
+/// The report lists the brokers that have the change, not only those that missed it. The name servers forget a broker
+/// that has been down for long, so only the operator can notice that it is absent.
+async fn wait_and_report_change(
+    cx: &Context,
+    mut change: FilterChange,
+    line: &str,
+    remedy: &str,
+) -> Report {
     let mut lagging = Vec::new();
     for catalog in cx
         .topology()
@@ -244,7 +255,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     let change = cx.admin.deploy_filter(name, module).await?;
     drop(progress);
     let line = format!("{name}@{} is deployed", change.version);
-    let report = change_report(
+    let report = wait_and_report_change(
         cx,
         change,
         &line,
@@ -310,7 +321,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         .filter_map(|broker| Some(&broker.attached(group, topic)?.attachment));
     if let Some(before) = before.max_by_key(|previous| previous.attached_timestamp) {
         attachment.on_error.clone_from(&before.on_error);
-        // A switch of versions that forgot the parameters could drop every message.
+        // Keep the parameters when only the version changes: without them, the filter could drop every message.
         if before.name == attachment.name && attachment.parameters.is_empty() && !args.no_params {
             attachment.parameters.clone_from(&before.parameters);
         }
@@ -351,7 +362,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
         );
     }
     let line = format!("group {group} consumes {topic} {filter}");
-    Ok(change_report(
+    Ok(wait_and_report_change(
         cx,
         change,
         &line,
@@ -412,7 +423,7 @@ async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
-    Ok(change_report(cx, change, &line, "repeat this command").await)
+    Ok(wait_and_report_change(cx, change, &line, "repeat this command").await)
 }
 
 async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
@@ -420,7 +431,7 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
     let (name, version) = name_and_version(filter)?;
     cx.expect_all_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
-    Ok(change_report(
+    Ok(wait_and_report_change(
         cx,
         change,
         &format!("{filter} is deleted"),
@@ -466,6 +477,8 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
         .collect()
 }
 
+/// Each column is (heading, JSON name, cell). Without a heading it appears only in JSON, and without a name only in
+/// text.
 const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
     ("#Group", "group", |row| {
         plain_cell(&*row.totals.attachment.group)
@@ -541,8 +554,9 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
     let mut rows = attachments(&deployed);
     if let Some(group) = args.group.as_deref() {
         rows.retain(|row| row.totals.attachment.group == group);
-        // Brokers hide the attachments that our account may not see. Query the group's retry topic, which is refused in
-        // that case, so that the user gets an error and not an empty list.
+        // The list may be empty only because brokers hide the groups that our account may not see. So send one request
+        // that names the group: the broker refuses it in that case, and the user gets an error instead of an empty
+        // list.
         if rows.is_empty()
             && let Some(broker) = deployed.brokers.first()
         {

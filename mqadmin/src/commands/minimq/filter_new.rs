@@ -83,7 +83,7 @@ const PACKAGE_JSON: &str = r#"{
 }
 "#;
 
-/// Messages on which the filter of every template can be tried.
+/// The file name and content of sample messages, on which the filter of every template can be tried.
 const SAMPLES: (&str, &str) = (
     "orders.jsonl",
     include_str!("../../../templates/orders.jsonl"),
@@ -107,14 +107,14 @@ fn language(text: &str) -> Result<Language, WrongValue> {
 struct Template {
     /// Path and content of each file. The first file has the filter's source.
     files: Vec<(&'static str, String)>,
-    /// The commands that make the module.
-    build: Vec<String>,
-    module: String,
+    /// The shell commands that build the WebAssembly module.
+    build_commands: Vec<String>,
+    module_path: String,
 }
 
 impl Template {
     fn for_language(language: Language, name: &str) -> Self {
-        let module = format!("{name}.wasm");
+        let module_path = format!("{name}.wasm");
         match language {
             Language::Rust => {
                 Self::rust(name, include_str!("../../../templates/properties.rs"), "")
@@ -142,16 +142,16 @@ impl Template {
                         "minimq_wasip1.go",
                         include_str!("../../../templates/go/minimq_wasip1.go").into(),
                     ),
-                    // A bare name could be that of a standard package.
+                    // The prefix keeps the module name from clashing with a package of Go's standard library.
                     ("go.mod", format!("module filters/{name}\n\ngo 1.24.0\n")),
                 ],
-                build: vec![
+                build_commands: vec![
                     "go test".into(),
                     format!(
-                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o {module}"
+                        "GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -buildvcs=false -ldflags=-s -o {module_path}"
                     ),
                 ],
-                module,
+                module_path,
             },
             Language::C => Self {
                 files: vec![
@@ -164,10 +164,10 @@ impl Template {
                         include_str!("../../../sdk/minimq_filter.h").into(),
                     ),
                 ],
-                build: vec![format!(
-                    "clang --target=wasm32 -O2 -nostdlib -Wl,--no-entry -o {module} filter.c"
+                build_commands: vec![format!(
+                    "clang --target=wasm32 -O2 -nostdlib -Wl,--no-entry -o {module_path} filter.c"
                 )],
-                module,
+                module_path,
             },
             Language::Assemblyscript => Self {
                 files: vec![
@@ -178,17 +178,18 @@ impl Template {
                     ("package.json", PACKAGE_JSON.into()),
                     (".gitignore", "/node_modules\n".into()),
                 ],
-                build: vec![
+                build_commands: vec![
                     "npm install".into(),
-                    format!("npx asc filter.ts -O --runtime incremental -o {module}"),
+                    format!("npx asc filter.ts -O --runtime incremental -o {module_path}"),
                 ],
-                module,
+                module_path,
             },
         }
     }
 
-    /// A Rust project with the source `filter`. `parser` is an extra dependency line for its manifest, or empty.
-    fn rust(name: &str, filter: &str, parser: &str) -> Self {
+    /// A Rust project. `extra_dependency` is a line for its manifest (or empty), which replaces the placeholder
+    /// `PARSER`.
+    fn rust(name: &str, filter_source: &str, extra_dependency: &str) -> Self {
         let versioned = |manifest: &str| manifest.replace("VERSION", env!("CARGO_PKG_VERSION"));
         let target = "wasm32-unknown-unknown";
         // Override `CARGO_TARGET_DIR`, so that the module is built at the path that we print.
@@ -196,10 +197,12 @@ impl Template {
             std::env::var_os("CARGO_TARGET_DIR").map_or("", |_| " --target-dir target");
         Self {
             files: vec![
-                ("src/lib.rs", filter.into()),
+                ("src/lib.rs", filter_source.into()),
                 (
                     "Cargo.toml",
-                    MANIFEST.replace("PARSER", parser).replace("NAME", name),
+                    MANIFEST
+                        .replace("PARSER", extra_dependency)
+                        .replace("NAME", name),
                 ),
                 (".gitignore", "/target\n".into()),
                 ("sdk/Cargo.toml", versioned(SDK_MANIFEST)),
@@ -222,12 +225,12 @@ impl Template {
                     include_str!("../../../sdk/macros.rs").into(),
                 ),
             ],
-            build: vec![
+            build_commands: vec![
                 "cargo test".into(),
                 format!("rustup target add {target}"),
                 format!("cargo build --release --target {target}{target_dir_option}"),
             ],
-            module: format!("target/{target}/release/{}.wasm", name.replace('-', "_")),
+            module_path: format!("target/{target}/release/{}.wasm", name.replace('-', "_")),
         }
     }
 }
@@ -269,8 +272,8 @@ fn create_project(cx: &Context, args: &FilterNewArgs) -> Outcome {
     }
     let Template {
         mut files,
-        build,
-        module,
+        build_commands,
+        module_path,
     } = Template::for_language(args.template, &name);
     files.push((SAMPLES.0, SAMPLES.1.into()));
     for (path, text) in files.iter().filter(|_| !cx.dry_run) {
@@ -289,19 +292,19 @@ fn create_project(cx: &Context, args: &FilterNewArgs) -> Outcome {
         .map(|addrs| format!(" -n {}", text::quoted(addrs)))
         .or_else(|| Some(format!(" --context {}", cx.common.context.as_ref()?)));
     let mut commands = vec![format!("cd {}", text::quoted(&folder.to_string_lossy()))];
-    commands.extend(build);
-    commands.push(format!("{tool} filter test {module} -f {}", SAMPLES.0));
+    commands.extend(build_commands);
+    commands.push(format!("{tool} filter test {module_path} -f {}", SAMPLES.0));
     commands.push(format!(
-        "{tool} filter deploy {name} {module}{}",
+        "{tool} filter deploy {name} {module_path}{}",
         connection_option.unwrap_or_default()
     ));
-    let first = match cx.dry_run {
+    let first_line = match cx.dry_run {
         true => format!("would make {display_path}, with the filter in {source}. Next:"),
         false => format!("{display_path}: the filter is in {source}. Next:"),
     };
-    let json = json!({ "folder": folder.to_string_lossy(), "files": files, "module": module });
+    let json = json!({ "folder": folder.to_string_lossy(), "files": files, "module": module_path });
     Ok(Report::new(json)
-        .line(first)
+        .line(first_line)
         .lines(commands.iter().map(|command| format!("  {command}")))
         .line("Then `filter attach` gives it to a group."))
 }

@@ -1,5 +1,8 @@
 //! `filterList` and `filterPush`, which talk directly to filter servers: the servers that run WebAssembly message
 //! filters for a broker's consumers.
+//!
+//! A filter reaches a filter server in one of two ways. A consumer (or `filterPush`) uploads it directly, or an
+//! operator *deploys* it to the brokers and *attaches* it to a group and topic.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -17,7 +20,7 @@ use crate::queries::overview::{filter_servers, size};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Printed after `filterPush`, to say which consumers it does not affect.
-const UNAFFECTED: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
+const UNAFFECTED_CONSUMERS_NOTE: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
 
 /// The state of an attached filter that has had no message lately.
@@ -72,12 +75,13 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
         Some(name) => name.to_owned(),
         None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
     };
+    // Make the command report an incomplete result if a broker that may have the topic is down.
     cx.expect_sets_of(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
-    let (mut done, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
+    let (mut accepted_by, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
     for (addr, outcome) in outcomes {
         match outcome {
-            Ok(()) => done.push(addr),
+            Ok(()) => accepted_by.push(addr),
             Err(error) => {
                 let failure = Failure::from(error);
                 failures.push(failure.describe_at(&addr));
@@ -85,19 +89,19 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
             }
         }
     }
-    if let (true, Some(failure)) = (done.is_empty(), first_failure) {
+    if let (true, Some(failure)) = (accepted_by.is_empty(), first_failure) {
         return Err(failure);
     }
-    let lines = done
+    let lines = accepted_by
         .iter()
         .map(|addr| format!("filter {name} given to {addr} for {topic}@{group}"))
         .collect::<Vec<_>>();
     Ok(Report::new(json!({
         "name": name, "hash": filter.hash, "size": filter.size, "topic": topic, "group": group,
-        "filterServers": done,
+        "filterServers": accepted_by,
     }))
     .lines(lines)
-    .line(UNAFFECTED)
+    .line(UNAFFECTED_CONSUMERS_NOTE)
     .with_failures(failures))
 }
 
@@ -110,7 +114,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         .fan_out(&servers, |addr| cx.admin.filter_stats(addr))
         .await?;
     let (mut rows, mut json) = (Vec::new(), Vec::new());
-    // Without the brokers' answer, the list still has all filters that run.
+    // The deployed filters only add idle rows, so a failure to fetch them is ignored.
     let deployed = cx.admin.deployed_filters().await.ok();
     for (addr, mut stats) in answers {
         let mut value = json_of(&stats);
@@ -118,7 +122,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         json.push(value);
         let broker = stats.broker_name.unwrap_or(stats.broker_addr);
         if let Some(deployed) = &deployed {
-            add_idle(&mut stats.filters, deployed, &broker);
+            add_idle_filters(&mut stats.filters, deployed, &broker);
         }
         let row = |filter| FilterRow {
             addr: addr.to_owned(),
@@ -140,7 +144,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
 
 /// Adds the filters that are attached at the broker but idle. A filter server reports only those that it has run
 /// recently.
-fn add_idle(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
+fn add_idle_filters(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, broker_name: &str) {
     let brokers = deployed
         .brokers
         .iter()
@@ -171,6 +175,7 @@ struct FilterRow {
     filter: Option<FilterStats>,
 }
 
+/// Each column is (heading, JSON key, cell). The keys are empty because `list` builds its JSON separately.
 const LIST_COLUMNS: &[Column<FilterRow>] = &[
     ("#Filter Server", "", |row| plain_cell(&*row.addr)),
     ("#Broker", "", |row| plain_cell(&*row.broker)),

@@ -83,9 +83,9 @@ impl TestedFilter {
     fn summary(&self) -> Summary {
         match self {
             Self::Module(module) => module.summary(),
-            Self::Expression(run) => Summary {
-                hash: to_hex(digest(&SHA256, run.expression.text().as_bytes()).as_ref()),
-                size: run.expression.text().len(),
+            Self::Expression(evaluator) => Summary {
+                hash: to_hex(digest(&SHA256, evaluator.expression.text().as_bytes()).as_ref()),
+                size: evaluator.expression.text().len(),
                 ..Summary::default()
             },
         }
@@ -102,21 +102,22 @@ impl TestedFilter {
 }
 
 /// A filter under test, with the counts of its verdicts and its run times.
-struct Tally {
+struct FilterRun {
     /// The file, `NAME@VERSION`, or the expression.
     name: String,
     filter: TestedFilter,
     kept: u64,
     dropped: u64,
     failed: u64,
+    /// The first failures, as (message label, error).
     failures: Vec<(String, String)>,
     log: Vec<LogLine>,
-    times: Vec<Duration>,
+    run_times: Vec<Duration>,
 }
 
 const KEPT: &str = "kept";
 
-impl Tally {
+impl FilterRun {
     /// Loads and compiles a module. `file_or_name` is a path if that file exists or if it contains `.` or `/`;
     /// otherwise it names a deployed filter.
     async fn load(
@@ -152,7 +153,7 @@ impl Tally {
             failed: 0,
             failures: Vec::new(),
             log: Vec::new(),
-            times: Vec::new(),
+            run_times: Vec::new(),
         }
     }
 
@@ -160,11 +161,15 @@ impl Tally {
         self.kept + self.dropped + self.failed
     }
 
-    /// Passes a message to the filter. Returns `kept`, `dropped` or `failed`.
-    fn run(&mut self, message_label: impl Fn() -> String, record: &MessageView) -> &'static str {
+    /// Passes a message to the filter and counts the verdict, which it returns: `"kept"`, `"dropped"` or `"failed"`.
+    fn evaluate(
+        &mut self,
+        message_label: impl Fn() -> String,
+        record: &MessageView,
+    ) -> &'static str {
         let start = Instant::now();
         let verdict = self.filter.keeps(record);
-        self.times.push(start.elapsed());
+        self.run_times.push(start.elapsed());
         if let TestedFilter::Module(module) = &self.filter {
             self.log.extend(module.take_log(&message_label));
         }
@@ -231,48 +236,50 @@ impl Tally {
         lines
     }
 
-    /// A parameter that is never read is often misspelt, and the filter then silently uses its default.
+    /// Returns a warning for each parameter that the filter never read. Such a parameter is often misspelt, and the
+    /// filter then silently uses its default.
     fn parameter_warnings(&self) -> impl Iterator<Item = String> {
         let unread = self.filter.summary().unread_parameters.into_iter();
         unread.map(|parameter| format!("{} never read the parameter {parameter}", self.name))
     }
 
     fn quantile_micros(&mut self, quantile: f64) -> f64 {
-        self.times.sort_unstable();
-        let index = (self.times.len() as f64 * quantile) as usize;
+        self.run_times.sort_unstable();
+        let index = (self.run_times.len() as f64 * quantile) as usize;
         let time = self
-            .times
-            .get(index.min(self.times.len().saturating_sub(1)));
+            .run_times
+            .get(index.min(self.run_times.len().saturating_sub(1)));
         time.map_or(0.0, |time| time.as_secs_f64() * 1e6)
     }
 }
 
 /// The filter of `--against`, and where it differs.
 struct Comparison {
-    other: Tally,
+    other: FilterRun,
     differing: u64,
     /// The first differences: each message's label, the tested filter's verdict, and that of `other`.
     differences: Vec<(String, &'static str, &'static str)>,
 }
 
 impl Comparison {
-    fn run(
+    fn compare(
         &mut self,
         message_label: impl Fn() -> String,
         record: &MessageView,
         verdict: &'static str,
     ) {
-        let other = self.other.run(&message_label, record);
-        self.differing += u64::from(other != verdict);
-        if other != verdict && self.differences.len() < MAX_LISTED {
-            self.differences.push((message_label(), verdict, other));
+        let other_verdict = self.other.evaluate(&message_label, record);
+        self.differing += u64::from(other_verdict != verdict);
+        if other_verdict != verdict && self.differences.len() < MAX_LISTED {
+            self.differences
+                .push((message_label(), verdict, other_verdict));
         }
     }
 
-    fn report(mut self, first: &str) -> (serde_json::Value, Vec<String>) {
+    fn report(mut self, tested_name: &str) -> (serde_json::Value, Vec<String>) {
         let (mut json, mut lines) = self.other.report();
-        let second = &self.other.name;
-        lines[0] = format!("against {second}, {}", lines[0]);
+        let other_name = &self.other.name;
+        lines[0] = format!("against {other_name}, {}", lines[0]);
         lines.extend(self.other.parameter_warnings());
         lines.push(format!(
             "They differ on {}.",
@@ -282,7 +289,7 @@ impl Comparison {
         for (message, verdict, against) in &self.differences {
             differences.push(json!({ "message": message, "verdict": verdict, "against": against }));
             lines.push(format!(
-                "  {}: {first} {verdict}, {second} {against}",
+                "  {}: {tested_name} {verdict}, {other_name} {against}",
                 text::one_line(message, usize::MAX)
             ));
         }
@@ -294,6 +301,7 @@ impl Comparison {
 impl FilterTestArgs {
     fn check(&self) -> Result<(), Failure> {
         let lacks_module = self.module.is_none() && self.against.is_none();
+        // Each call fails if its condition holds, with an error saying that the option needs the last argument.
         refuse_without(
             lacks_module && !self.parameters.is_empty(),
             "--param",
@@ -328,12 +336,12 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     args.check()?;
     let max_messages = args.max;
     let (topic, file) = (args.topic.as_deref(), args.file.as_deref());
-    let mut tally = match (&args.condition, &args.module) {
-        (Some(condition), _) => Tally::new(
+    let mut tested = match (&args.condition, &args.module) {
+        (Some(condition), _) => FilterRun::new(
             condition.text().to_owned(),
             TestedFilter::Expression(condition.start().into()),
         ),
-        (None, Some(module)) => Tally::load(cx, args, module).await?,
+        (None, Some(module)) => FilterRun::load(cx, args, module).await?,
         (None, None) => {
             return Err(Failure::Usage(
                 "give a module, or --where EXPRESSION".to_owned(),
@@ -342,26 +350,28 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     };
     let mut comparison = match args.against.as_deref() {
         Some(other) => Some(Comparison {
-            other: Tally::load(cx, args, other).await?,
+            other: FilterRun::load(cx, args, other).await?,
             differing: 0,
             differences: Vec::new(),
         }),
         None => None,
     };
-    let mut keeps = |tally: &mut Tally, name: &dyn Fn() -> String, record: &MessageView| {
-        let verdict = tally.run(name, record);
-        if let Some(comparison) = &mut comparison {
-            comparison.run(name, record, verdict);
-        }
-        verdict == KEPT
-    };
+    // Runs both filters on a message, and returns whether the tested filter keeps it.
+    let mut evaluate_and_compare =
+        |tested: &mut FilterRun, message_label: &dyn Fn() -> String, record: &MessageView| {
+            let verdict = tested.evaluate(message_label, record);
+            if let Some(comparison) = &mut comparison {
+                comparison.compare(message_label, record, verdict);
+            }
+            verdict == KEPT
+        };
     let (mut kept_json, mut lines) = (Vec::new(), Vec::new());
-    let prints = args.print;
+    let prints_kept = args.print;
     // With both options, the messages come from the file and `-t` only supplies their default topic.
     match (topic, file) {
         (_, Some(file)) => {
             let mut source = Lines::open(file)?;
-            while tally.total() < max_messages
+            while tested.total() < max_messages
                 && let Some((number, line)) = source.next()?
             {
                 let line_error =
@@ -370,8 +380,8 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                     .parse_line(&line)
                     .and_then(|spec| spec.to_record(topic.unwrap_or_default()))
                     .map_err(line_error)?;
-                let kept = keeps(&mut tally, &|| format!("line {number}"), &record);
-                if kept && prints {
+                let kept = evaluate_and_compare(&mut tested, &|| format!("line {number}"), &record);
+                if kept && prints_kept {
                     let text = String::from_utf8_lossy(&line).into_owned();
                     // Keep a body as text: parsing would round its numbers, and lose a body that is not JSON.
                     kept_json.push(match args.bodies {
@@ -385,14 +395,15 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         (Some(topic), None) => {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
-                let walk = QueueScan::within(cx, queue, args.period.checked()?).await?;
+                let scan = QueueScan::within(cx, queue, args.period.checked()?).await?;
                 // The callback returns whether to continue the scan.
-                walk.run(cx, |message| {
-                    if tally.total() >= max_messages {
+                scan.run(cx, |message| {
+                    if tested.total() >= max_messages {
                         return Ok(false);
                     }
-                    let kept = keeps(&mut tally, &|| message.id(), message.record());
-                    if kept && prints {
+                    let kept =
+                        evaluate_and_compare(&mut tested, &|| message.id(), message.record());
+                    if kept && prints_kept {
                         kept_json.push(message_json(&message));
                         lines.push(message_line(&message, true));
                     }
@@ -407,35 +418,35 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             ));
         }
     }
-    lines.extend(tally.log_lines());
+    lines.extend(tested.log_lines());
     if let Some(comparison) = &comparison {
         lines.extend(comparison.other.log_lines());
     }
-    let (mut result_json, summary_lines) = tally.report();
+    let (mut result_json, summary_lines) = tested.report();
     result_json["keptMessages"] = kept_json.into();
     let mut report = Report::default().lines(lines).line(&summary_lines[0]);
     for failure in &summary_lines[1..] {
         report = report.coloured_line(Colour::Red, failure);
     }
-    for warning in tally.parameter_warnings() {
+    for warning in tested.parameter_warnings() {
         report = report.coloured_line(Colour::Yellow, warning);
     }
-    if let TestedFilter::Expression(run) = &tally.filter {
-        result_json["mismatches"] = json_of(&run.mismatches().kinds);
-        result_json["hints"] = run.hints().into();
-        for hint in run.hints() {
+    if let TestedFilter::Expression(evaluator) = &tested.filter {
+        result_json["mismatches"] = json_of(&evaluator.mismatches().kinds);
+        result_json["hints"] = evaluator.hints().into();
+        for hint in evaluator.hints() {
             report = report.coloured_line(Colour::Yellow, hint);
         }
     }
     if let Some(comparison) = comparison {
-        let (json, lines) = comparison.report(&tally.name);
+        let (json, lines) = comparison.report(&tested.name);
         (result_json["against"], report) = (json, report.lines(lines));
     }
     report = report.with_json(result_json);
-    if tally.failed > 0 {
+    if tested.failed > 0 {
         report = report.with_failure(format!(
             "the filter failed on {}",
-            text::count(tally.failed, "message")
+            text::count(tested.failed, "message")
         ));
     }
     Ok(report)

@@ -1,6 +1,9 @@
 //! `mqadmin importMetadata`: creates the topics and groups in a file written by `exportMetadata`, ours or Apache
-//! RocketMQ's. If the cluster has a catalog (a cluster-wide store of settings), each is sent once; otherwise to the
-//! master of each broker set.
+//! RocketMQ's.
+//!
+//! If the cluster has a *catalog* (a cluster-wide store of settings at the name servers), each entry is sent to one
+//! master, the *proposer*, which writes it to the catalog. Otherwise it is sent to the master of each broker *set* (a
+//! master and its slaves).
 
 use std::slice;
 use std::sync::Arc;
@@ -53,7 +56,7 @@ struct Metadata {
     warnings: Vec<String>,
 }
 
-fn read(path: &str) -> Result<Metadata, Failure> {
+fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
     let bytes = std::fs::read(path).map_err(cannot("read", path))?;
     let text = minimq_common::user_text::decode(&bytes);
     let invalid_file = |why: &dyn std::fmt::Display| {
@@ -86,8 +89,8 @@ fn read(path: &str) -> Result<Metadata, Failure> {
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
-            // RocketMQ 5's mqadmin writes the default retry policy for every group. Drop it, or a 4.x broker would seem
-            // to have lost a setting.
+            // RocketMQ 5's mqadmin exports the default retry policy for every group. A 4.x broker stores no policies,
+            // which would be reported as a lost setting. So drop a policy that is just the default.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
@@ -113,7 +116,8 @@ fn divide_queues(queues: &mut i32, masters: usize) {
     }
 }
 
-/// Checks the risks of giving `topic` to `sets`. These are set names with a catalog, and master addresses without one.
+/// Warns about or refuses a change to `topic` that could do harm, such as removing queues or shortening retention.
+/// `sets` are the broker sets that get the topic: their names with a catalog, and their masters' addresses without one.
 async fn check_risks(
     cx: &Context,
     catalog: Option<&CatalogView>,
@@ -134,19 +138,19 @@ async fn check_risks(
     plan.handle_risks(cx, Caller::Import).await
 }
 
-async fn set_topic(
+async fn import_topic_at_master(
     cx: &Context,
     addr: &str,
     topic: &FullTopic,
-    present: Option<&FullTopic>,
+    existing: Option<&FullTopic>,
 ) -> Result<(), Failure> {
-    let before = TopicBySet::from_iter(present.map(|topic| (addr.to_owned(), topic.clone())));
+    let before = TopicBySet::from_iter(existing.map(|topic| (addr.to_owned(), topic.clone())));
     check_risks(cx, None, &before, &[addr], topic).await?;
     Ok(cx.admin.create_full_topic(addr, topic).await?)
 }
 
 /// Checks the risks, then creates or updates the topic at all `sets` with one request to the catalog.
-async fn place_topic(
+async fn import_topic_via_catalog(
     cx: &Context,
     catalog: &CatalogView,
     sets: &[&str],
@@ -171,7 +175,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         mut topics,
         mut groups,
         warnings,
-    } = read(&args.file)?;
+    } = read_metadata_file(&args.file)?;
     let masters = args.target.masters(cx).await?;
     let catalog = &args.target.catalog(cx).await?;
     let active_sets = &Vec::from_iter(catalog.iter().flat_map(|catalog| {
@@ -201,21 +205,31 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             &mut Arc::make_mut(&mut group.base).retry_queue_nums,
             set_count,
         );
-        // A request needs its attributes as `+key`.
+        // In a request, an attribute to set is written as `+key`.
         group.extras.attributes = signed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
     // Send all topics and then all groups to each recipient. A refused entry does not stop the others.
     let (answers, mut error_lines) = cx
         .fan_out(recipients, |addr| async move {
-            let present = &cx.admin.full_topics(addr).await?.topic_config_table;
+            let existing_topics = &cx.admin.full_topics(addr).await?.topic_config_table;
             let topic_results = cx
                 .map_concurrently(topics, async |topic| match catalog {
-                    Some(catalog) => place_topic(cx, catalog, active_sets, topic).await,
-                    None => set_topic(cx, addr, topic, present.get(&topic.topic_name)).await,
+                    Some(catalog) => {
+                        import_topic_via_catalog(cx, catalog, active_sets, topic).await
+                    }
+                    None => {
+                        import_topic_at_master(
+                            cx,
+                            addr,
+                            topic,
+                            existing_topics.get(&topic.topic_name),
+                        )
+                        .await
+                    }
                 })
                 .await;
-            let known = cx
+            let existing_groups = cx
                 .admin
                 .full_groups(addr)
                 .await
@@ -223,7 +237,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
                 .subscription_group_table;
             let set_group = async |group: &FullGroup| {
                 cx.admin.create_full_group(addr, group).await?;
-                warn_of_group(cx, known.get(&group.group_name), group);
+                warn_of_group(cx, existing_groups.get(&group.group_name), group);
                 Ok(())
             };
             let group_results = cx.map_concurrently(groups, &set_group).await;
@@ -245,7 +259,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         .await?;
     let (brokers, failures): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
     let failures = failures.concat();
-    let requests = brokers.len() * (topics.len() + groups.len());
+    let request_count = brokers.len() * (topics.len() + groups.len());
     let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
     // With a catalog, report the masters that have applied the changes, instead of the one that took the requests.
     if let Some(catalog) = catalog {
@@ -266,7 +280,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     );
     let line = match failures.len() {
         0 => format!("imported at {broker_list}; {counts}"),
-        count if count == requests => {
+        count if count == request_count => {
             format!("nothing was imported at {broker_list}; {counts}, refusals: {count}")
         }
         count => format!("imported only in part at {broker_list}; {counts}, refusals: {count}"),

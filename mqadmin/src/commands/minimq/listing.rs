@@ -1,5 +1,8 @@
 //! List commands that Apache RocketMQ's mqadmin lacks: the key-value pairs of a name server namespace, consumer groups,
 //! and ACL accounts.
+//!
+//! A table column is `(heading, JSON field, cell)`. With an empty heading it appears only in JSON, and with an empty
+//! field name only in text.
 
 use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
@@ -24,21 +27,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
         confirmation: None,
-        run: &Run::of(keys),
+        run: &Run::of(list_key_values),
     },
     CommandSpec {
         name: "groupList",
         about: "List the consumer groups; on a terminal with their members and lag",
         example: "groupList -c DefaultCluster",
         confirmation: None,
-        run: &Run::of(groups),
+        run: &Run::of(list_groups),
     },
     CommandSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
         confirmation: None,
-        run: &Run::of(accounts),
+        run: &Run::of(list_accounts),
     },
 ];
 
@@ -58,7 +61,7 @@ struct GroupListArgs {
     all: bool,
 }
 
-async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
+async fn list_key_values(cx: &Context, args: &KvListArgs) -> Outcome {
     let table = cx.admin.list_kv(&args.namespace).await?;
     Ok(Report::new(json!(table)).text_columns(
         &table,
@@ -83,6 +86,7 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
         ("#Members", "", |group| plain_cell(group.members.len())),
         ("#Lag", "", |group| plain_cell(group.total.messages)),
     ];
+    // Lag time, trend and rates. `true` shows them in the text output.
     columns.extend(lag_details(true));
     columns.push(("#Topics", "", |group| {
         let topics = group
@@ -97,19 +101,22 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     Ok(Report::default().with_failures(failures).screen_columns(
         &groups,
         &columns,
+        // These columns may be dropped on a narrow terminal.
         &["#Topics", "#Members"],
     ))
 }
 
-async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
+async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let brokers = args.masters.target.masters_or_all(cx).await?;
     if cx.is_on_terminal() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }
-    let (done, failures) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.full_groups(addr))
         .await?;
-    let groups = flatten_answers(done, |found| found.subscription_group_table.into_values());
+    let groups = flatten_answers(answers, |found| {
+        found.subscription_group_table.into_values()
+    });
     let report = Report::default().columns(
         &groups,
         &[
@@ -134,12 +141,12 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     Ok(report.with_failures(failures))
 }
 
-async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
+async fn list_accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let result = cx
         .fan_out(&brokers, |addr| cx.admin.access_rules(addr))
         .await;
-    let (done, failures) = match result {
+    let (answers, failures) = match result {
         Err(Failure::Client(error)) if is_unsupported_request(&error) => {
             return Err(Failure::Refused(format!(
                 "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
@@ -149,7 +156,7 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
         other => other?,
     };
     let (mut rows, mut json) = (Vec::new(), Vec::new());
-    for (addr, rules) in done {
+    for (addr, rules) in answers {
         let white_list = rules.global_white_addrs.unwrap_or_default();
         let accounts = rules.plain_access_configs.into_iter().flatten();
         let broker_rows: Vec<_> = accounts.map(|account| (addr.to_owned(), account)).collect();

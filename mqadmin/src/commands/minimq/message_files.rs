@@ -29,6 +29,7 @@ pub(crate) struct MessageSpec {
     pub(crate) delay_level: i32,
     pub(crate) flag: i32,
     pub(crate) queue_offset: i64,
+    /// For an exported message: its id, and the queue that it came from.
     pub(crate) origin: MessageOrigin,
 }
 
@@ -172,7 +173,8 @@ impl MessageSpec {
                 }
             }
         }
-        // An exported message has already been delayed. A second delay would let later messages overtake it.
+        // Only a message that `consume` exported has `stored`. It has already been delayed, so drop its delay: a second
+        // one would let later messages overtake it.
         if object.contains_key("stored") {
             spec.delay_level = 0;
             spec.properties.retain(|(name, _)| !is_timer_property(name));

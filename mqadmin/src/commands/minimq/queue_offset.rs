@@ -1,5 +1,6 @@
 //! `skipMessage` and `setQueueOffset`, which change a consumer group's offset in one queue: past the message that
-//! blocks it, or to any offset. Both take the group's current offset, and change nothing if it differs.
+//! blocks it, or to any offset. Both work like a compare-and-set: the user states the group's current offset, and
+//! nothing changes if the group has moved since.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -71,6 +72,7 @@ pub(crate) struct SetQueueOffsetArgs {
 }
 
 impl GroupInQueue {
+    /// Reads the group's current state in the queue.
     async fn position(&self, cx: &Context) -> Result<Position<'_>, Failure> {
         Position::of(cx, &self.group, &self.topic, &self.broker, self.queue_id).await
     }
@@ -107,6 +109,7 @@ pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChang
         "from": from, "to": to, "online": position.has_members, "id": id,
     });
     let effect = match position.has_members {
+        // The group receives single messages (POP), so its position is kept by the broker, not by a consumer.
         true if position.receives => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",

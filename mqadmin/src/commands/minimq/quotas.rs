@@ -54,6 +54,7 @@ pub(crate) struct UpdateAccountQuotaArgs {
     pub(crate) attributes: String,
 }
 
+/// Each column is `(text heading, JSON field name, cell function)`. An empty heading means JSON only.
 const COLUMNS: &[Column<Quota>] = &[
     ("#Broker Name", "broker", |quota| {
         formatted_cell(&*quota.broker, quota.broker_label())
@@ -81,14 +82,14 @@ const COLUMNS: &[Column<Quota>] = &[
 ];
 
 async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
-    let (quotas, missing) = if args.target.broker.is_some() {
+    let (quotas, failures) = if args.target.broker.is_some() {
         // Ignore errors: a broker given by its address must work without a name server.
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {
         let cluster = args.target.cluster.as_deref();
-        // Called for its side effect: it reports the broker sets without a master, whose quotas are missing from the
-        // list.
+        // The result is unused. `masters` also reports each broker name that has no master, which tells the user that
+        // the list is incomplete.
         cx.masters(cluster).await?;
         let registered = cx.list_brokers(cluster).await?;
         let addrs: Vec<String> = registered
@@ -99,19 +100,20 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     };
     Ok(Report::default()
         .columns(&quotas, COLUMNS)
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
     let account = &args.account;
     let changes = &args.attributes;
+    // Only checks the syntax; the brokers get the text as it was typed.
     attribute_changes(changes).map_err(Failure::Usage)?;
     let send = async |addr: &str| cx.admin.update_account_quota(addr, account, changes).await;
-    let subject = ChangedEntries::Kinds(&[Kind::AccountQuota]);
+    let changed_entries = ChangedEntries::Kinds(&[Kind::AccountQuota]);
     let Applied {
         brokers: done,
         failures,
-    } = change_setting(cx, &args.target, Needs::Master, subject, send).await?;
+    } = change_setting(cx, &args.target, Needs::Master, changed_entries, send).await?;
     Ok(Report::new(json!({ "account": account, "brokers": done }))
         .lines(
             done.iter()

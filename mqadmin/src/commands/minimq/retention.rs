@@ -160,15 +160,15 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // The command that is suggested for unreached brokers has an absolute time, so that a later run purges no newer
-    // messages.
+    // If some brokers are not reached, `mqadmin` suggests this command for a retry. It has an absolute time, so that
+    // the retry purges no newer messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
     ));
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
-    // Before purging, estimate the store time of the newest message to be purged. The disk space is freed only when its
-    // log file expires.
+    // A purge frees disk space only when the log file of the newest purged message expires. To report when that is,
+    // estimate that message's store time before purging.
     let totals = cx
         .map_concurrently(&brokers, |addr| TopicTotal::at(cx, addr, topic))
         .await;
@@ -218,6 +218,7 @@ fn time_cell(ms: Option<i64>) -> Cell {
     formatted_cell(ms, ms.map_or("-".to_owned(), text::time_or_na))
 }
 
+/// The columns of `archiveStatus`: heading, JSON key and cell. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<TopicRetention>] = &[
     ("#Topic", "topic", |retention| {
         plain_cell(retention.topic.as_str())

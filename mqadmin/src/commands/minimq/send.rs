@@ -15,7 +15,7 @@ use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
 use serde_json::json;
 
 use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};
-use super::send_pipeline::Importer;
+use super::send_pipeline::TopicSender;
 use crate::commands::rocketmq::send_message::chosen_queue;
 use crate::connection::context::Context;
 use crate::dialect;
@@ -28,12 +28,12 @@ use crate::queries::brokers::config;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Maximum number of message ids in the report.
-const MAX_IDS: usize = 1000;
+const MAX_REPORTED_IDS: usize = 1000;
 /// The number of delay levels that a broker has by default.
 const DEFAULT_DELAY_LEVELS: i32 = 18;
-const DEFAULT_SIZE: usize = 1024;
+const DEFAULT_BODY_SIZE: usize = 1024;
 /// The default of a broker's `maxMessageSize`.
-const MAX_SIZE: usize = 4 << 20;
+const MAX_BODY_SIZE: usize = 4 << 20;
 const INTERRUPTED: &str = "a signal came before the end of the input";
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -58,6 +58,7 @@ struct SendArgs {
     /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default: line]
     #[arg(long, value_parser = variant::<Framing>)]
     each: Option<Framing>,
+    // The options that apply to every message, such as key, tag and delay.
     #[command(flatten)]
     envelope: Envelope,
     /// The broker's name, in file order
@@ -70,13 +71,13 @@ struct SendArgs {
     #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
     count: Option<usize>,
     /// With --count: the bytes of the body that it makes [default: 1024]
-    #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_SIZE))]
+    #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_BODY_SIZE))]
     size: Option<usize>,
     #[arg(hide = true, value_name = "BODY")]
     words: Vec<FreeText>,
 }
 
-fn source(args: &SendArgs) -> Result<Source, Failure> {
+fn message_source(args: &SendArgs) -> Result<Source, Failure> {
     refuse_without(
         args.size.is_some() && args.count.is_none(),
         "--size",
@@ -89,7 +90,7 @@ fn source(args: &SendArgs) -> Result<Source, Failure> {
             .map(|word| word.to_string()),
     );
     if words.is_empty() && args.count.is_some() {
-        words.push(random_text(args.size.unwrap_or(DEFAULT_SIZE)));
+        words.push(random_text(args.size.unwrap_or(DEFAULT_BODY_SIZE)));
     }
     if words.is_empty() {
         return Ok(Source::File {
@@ -148,7 +149,7 @@ fn check_delay_options(envelope: &Envelope) -> Result<(), Failure> {
     }
 }
 
-fn properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failure> {
+fn parse_properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failure> {
     let mut properties = Vec::new();
     for pair in envelope
         .properties
@@ -178,8 +179,9 @@ fn properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failure> {
     Ok(properties)
 }
 
-/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. Only levels
-/// beyond the default ones are checked, because a sending account may not be allowed to read settings.
+/// Rejects a delay level that no broker has, since a broker would silently use its highest level instead. The check
+/// reads the brokers' settings, which a producer's account may not be allowed to do, so the default levels are accepted
+/// unchecked.
 async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());
@@ -202,7 +204,11 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
 
 /// Whether the topic is known to lack a setting at one of its brokers, or does not exist. Other errors are ignored,
 /// because a sending account may not be allowed to read settings.
-async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) -> bool) -> bool {
+async fn topic_lacks_setting(
+    cx: &Context,
+    topic: &str,
+    has_setting: fn(&TopicExtras) -> bool,
+) -> bool {
     let brokers = match cx.admin.brokers_of(topic).await {
         Ok(brokers) => brokers,
         Err(error) => return matches!(error, Error::TopicNotFound { .. }),
@@ -226,7 +232,7 @@ async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
             .as_ref()
             .is_some_and(|all| all.contains_key(WINDOW_ATTRIBUTE))
     };
-    if topic_lacks(cx, topic, has_window).await {
+    if topic_lacks_setting(cx, topic, has_window).await {
         return Err(Failure::Usage(format!(
             "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
         )));
@@ -234,7 +240,7 @@ async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_priority(args: &SendArgs) -> Result<(), Failure> {
+fn check_priority_conflicts(args: &SendArgs) -> Result<(), Failure> {
     let envelope = &args.envelope;
     for (other, is_given) in [
         ("--delay", envelope.delay.is_some()),
@@ -252,7 +258,7 @@ fn check_priority(args: &SendArgs) -> Result<(), Failure> {
 }
 
 async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> {
-    if !topic_lacks(cx, topic, |extras| {
+    if !topic_lacks_setting(cx, topic, |extras| {
         extras.message_type() == Some("PRIORITY")
     })
     .await
@@ -265,16 +271,15 @@ async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> 
 }
 
 async fn send(cx: &Context, args: &SendArgs) -> Outcome {
-    // The envelope has the options that apply to every message, such as key, tag and delay.
     let (topic, envelope) = (&args.topic, &args.envelope);
     let input = Input {
         topic: topic.clone(),
-        source: source(args)?,
-        properties: properties(envelope)?,
+        source: message_source(args)?,
+        properties: parse_properties(envelope)?,
         envelope: envelope.clone(),
     };
     check_delay_options(envelope)?;
-    check_priority(args)?;
+    check_priority_conflicts(args)?;
     if let Some(Delay::Level(level)) = envelope.delay {
         check_delay_level(cx, level).await?;
     }
@@ -290,13 +295,13 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
     // A broker may auto-create the topic at the first send. Check now, to warn later of a possibly mistyped name.
-    let is_new = matches!(
+    let is_new_topic = matches!(
         cx.admin.topic_route(topic).await,
         Err(Error::TopicNotFound { .. })
     );
     let (bar, speed) = (progress_bar(&input.source), RefCell::default());
     let start = Instant::now();
-    let importer = Importer {
+    let sender = TopicSender {
         cx,
         producer: &producer,
         fixed_queue,
@@ -304,12 +309,12 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         failed_queues: Default::default(),
         speed: &speed,
     };
-    let summary = send_all(input, importer, &bar).await;
+    let summary = send_all(input, sender, &bar).await;
     let elapsed = start.elapsed();
     bar.finish_and_clear();
     producer.shutdown().await;
     let summary = summary?;
-    let has_created = is_new && summary.sent > 0;
+    let has_created_topic = is_new_topic && summary.sent > 0;
     let mut report = summary.report(topic, elapsed)?;
     if args.count.is_some() {
         report = speed.into_inner().add_to(report, elapsed);
@@ -321,7 +326,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
             "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as in --delay {level}s."
         ));
     }
-    if has_created {
+    if has_created_topic {
         let notice = format!(
             "topic {topic} did not exist, and was created. If the name is wrong, `mqadmin topic delete {topic}` removes it"
         );
@@ -353,7 +358,7 @@ async fn dry_run_report(mut messages: Messages, topic: &str) -> Outcome {
 /// invalid line are still sent.
 async fn send_all(
     input: Input,
-    mut importer: Importer<'_>,
+    mut sender: TopicSender<'_>,
     bar: &ProgressBar,
 ) -> Result<SendSummary, Failure> {
     let shutdown = Shutdown::new();
@@ -383,7 +388,7 @@ async fn send_all(
             }
         }
         let had_failed = summary.failed > 0;
-        for outcome in importer.send(chunk).await? {
+        for outcome in sender.send(chunk).await? {
             summary.record(outcome);
         }
         bar.set_position(summary.sent);
@@ -413,7 +418,8 @@ struct SendSummary {
 }
 
 impl SendSummary {
-    /// `None` stands for a message that was held back behind a failed one.
+    /// Counts the outcome of one send. `None` means that the message was not attempted, because an earlier message had
+    /// failed.
     fn record(&mut self, outcome: Option<Result<SendReceipt, Error>>) {
         match outcome {
             None => self.failed += 1,
@@ -425,7 +431,7 @@ impl SendSummary {
                 self.sent += 1;
                 self.duplicates += u64::from(receipt.is_duplicate());
                 self.unconfirmed += u64::from(receipt.status != SendStatus::Stored);
-                if self.ids.len() < MAX_IDS {
+                if self.ids.len() < MAX_REPORTED_IDS {
                     self.recall_handles
                         .extend(receipt.recall_handle().map(str::to_owned));
                     self.ids.push(receipt.id);

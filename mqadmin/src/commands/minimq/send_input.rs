@@ -1,5 +1,8 @@
 //! Reads the input of `mqadmin send` and turns it into messages. Reading has its own thread, so that waiting on an open
 //! pipe does not delay the messages already read.
+//!
+//! The `Envelope` holds the options that apply to every message, such as key, tag and delay. A `MessageOrigin` is the
+//! id and source queue of a message that was exported as JSON; it is empty for other input.
 
 use std::iter;
 use std::path::Path;
@@ -47,7 +50,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// The number of messages, unless reading them would use them up, as in a pipe.
+    /// The number of messages, or `None` if counting would consume the input, as with a pipe.
     pub(super) fn count(&self) -> Option<usize> {
         match self {
             Self::Arguments { count, .. } => Some(*count),
@@ -162,7 +165,8 @@ impl Input {
 
     fn open(&self) -> Result<Box<dyn Iterator<Item = ReadResult> + '_>, Failure> {
         let topic = &self.topic;
-        let plain = move |body: Vec<u8>| Ok((Message::new(topic, body), MessageOrigin::default()));
+        let from_body =
+            move |body: Vec<u8>| Ok((Message::new(topic, body), MessageOrigin::default()));
         Ok(match &self.source {
             Source::Arguments { bodies, count } => Box::new(
                 bodies
@@ -171,16 +175,16 @@ impl Input {
                     .take(*count)
                     .cloned()
                     .map(String::into_bytes)
-                    .map(plain),
+                    .map(from_body),
             ),
             Source::File {
                 path,
                 framing: Some(Framing::File),
-            } => Box::new(iter::once(plain(read_whole(path, MAX_BODY)?))),
+            } => Box::new(iter::once(from_body(read_whole(path, MAX_BODY)?))),
             Source::File {
                 path,
                 framing: Some(Framing::Line),
-            } => Box::new(lines_of(path)?.map(move |line| plain(line?.1))),
+            } => Box::new(lines_of(path)?.map(move |line| from_body(line?.1))),
             Source::File {
                 path,
                 framing: Some(Framing::Json),
@@ -194,7 +198,9 @@ impl Input {
             Source::File {
                 path,
                 framing: None,
-            } => Box::new(refuse_multiline_json(lines_of(path)?).map(move |line| plain(line?.1))),
+            } => {
+                Box::new(refuse_multiline_json(lines_of(path)?).map(move |line| from_body(line?.1)))
+            }
         })
     }
 }
@@ -204,8 +210,8 @@ fn lines_of(path: &str) -> Result<impl Iterator<Item = NumberedLine>, Failure> {
     Ok(iter::from_fn(move || lines.next().transpose()))
 }
 
-/// Fails at a line that opens a JSON object or array which the next line continues. Only a line with unfinished JSON
-/// waits for the next one; all others pass at once.
+/// Passes lines through, but fails if one JSON object or array spans several lines. It reads ahead only after a line
+/// with unfinished JSON, so other lines from a pipe are not delayed.
 fn refuse_multiline_json(
     lines: impl Iterator<Item = NumberedLine>,
 ) -> impl Iterator<Item = NumberedLine> {

@@ -33,20 +33,21 @@ impl MessageOrigin {
     }
 }
 
-/// Sends to one topic.
-pub(crate) struct Importer<'g> {
+/// Sends chunks of messages to one topic, preserving their order within each queue.
+pub(crate) struct TopicSender<'g> {
     pub(crate) cx: &'g Context,
     pub(crate) producer: &'g Producer,
     /// If set, all messages go to this queue.
     pub(crate) fixed_queue: Option<MessageQueue>,
-    /// The topic's queues. They are looked up once, so that no exported queue moves to another one.
+    /// The topic's queues. They are looked up only once, so that each source queue keeps the same target queue.
     pub(crate) queues: Option<Vec<MessageQueue>>,
     /// Queues in which a send has failed. They get no more messages, which would overtake the failed one.
     pub(crate) failed_queues: BTreeSet<MessageQueue>,
+    /// Collects the sizes and latencies of successful sends.
     pub(super) speed: &'g RefCell<SendSpeed>,
 }
 
-impl Importer<'_> {
+impl TopicSender<'_> {
     /// Sends sequentially within a queue, and concurrently across queues. Returns one outcome per message: `None` if it
     /// was not sent because an earlier send to its queue failed.
     pub(crate) async fn send(
@@ -110,7 +111,8 @@ impl Importer<'_> {
                             .borrow_mut()
                             .record(message.body().len(), start.elapsed());
                     }
-                    // Only an exported message, which has a source queue, blocks those after it.
+                    // Order matters only for exported messages (those with a source queue), so only their failure stops
+                    // the queue.
                     let blocks_queue = outcome.is_err() && queue_id.is_some();
                     outcomes.push((index, outcome));
                     if blocks_queue {

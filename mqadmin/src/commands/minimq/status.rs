@@ -1,5 +1,9 @@
 //! One-screen overviews of a cluster: `mqadmin status` shows its servers and the groups that lag most, and `top` keeps
 //! refreshing the brokers and groups.
+//!
+//! Each table column is a tuple of text heading, JSON key and cell function. An empty heading omits the column from
+//! text output, and an empty key omits it from JSON. *Terminal style* is the output format for people, as opposed to
+//! scripts.
 
 use std::time::Duration;
 
@@ -106,7 +110,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
 ];
 
 /// The columns for text output. The last one, the replication lag, is omitted if there are no slaves. The dispatch lag
-/// is omitted in plain mode (`dialect::is_plain`), the output style for people at a terminal.
+/// is omitted in terminal style.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -122,6 +126,7 @@ async fn most_lagging_groups(
     cx: &Context,
     count: usize,
 ) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
+    // Make the exit status show an incomplete result if any broker set lacks a master.
     cx.expect_all_sets(Needs::Master).await?;
     let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
@@ -236,10 +241,11 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
             .iter()
             .filter_map(|broker| Some((&broker.state, broker.notice()?))),
     );
-    // A server that reports a problem has answered, so it does not make the report incomplete.
+    // `failures` mark the report as incomplete, whereas `problems` are only printed. A server that has answered and
+    // reported its own problem belongs to `problems`.
     let (mut problems, failures): (Vec<_>, Vec<_>) =
         notices.partition(|(state, _)| matches!(state, Health::Reported(_)));
-    // Nor does a proxy that is down, since its state comes from the name servers.
+    // A proxy that is down belongs to `problems` too: its state comes from the name servers, so no data is missing.
     problems.extend(proxies.iter().filter_map(|proxy| {
         Some((
             &proxy.state,
@@ -278,8 +284,8 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
-    // In a cluster of all-in-one nodes, plain mode shows only the table of nodes, without those of name servers and
-    // filter servers.
+    // If the cluster consists of nodes (processes that run all server roles), terminal style shows only the table of
+    // nodes, without separate tables of name servers and filter servers.
     let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
     let mut report = match dialect::is_plain_mode() {
         true if shows_role_tables => node_table::text(state)
@@ -310,18 +316,18 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     if args.once {
         return top_screen(cx, args).await;
     }
-    let live =
+    let is_interactive =
         cx.form == OutputFormat::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
     let rounds = repeat(cx, Some(args.interval), args.times, || async move {
         let report = top_screen(cx, args).await?;
-        if live {
+        if is_interactive {
             // Clear the screen only when the new content is ready, to avoid flickering.
             crate::output::report::print("\x1b[H\x1b[2J")?;
             return Ok(report.line("").line("q: end"));
         }
         Ok(report)
     });
-    if !live {
+    if !is_interactive {
         return rounds.await;
     }
     tokio::select! {
@@ -340,8 +346,8 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         tables.map(|table| first_rate(table, key)).sum()
     };
     let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
-    let behind: i64 = groups.iter().map(|group| group.diff).sum();
-    let lag = if dialect::is_plain_mode() {
+    let total_lag: i64 = groups.iter().map(|group| group.diff).sum();
+    let lag_label = if dialect::is_plain_mode() {
         "lag"
     } else {
         "behind"
@@ -360,7 +366,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         .coloured_line(
             Colour::Bold,
             format!(
-                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  {lag} {behind}",
+                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  {lag_label} {total_lag}",
                 text::time_or_na(now)
             ),
         )

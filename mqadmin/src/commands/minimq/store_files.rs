@@ -1,5 +1,6 @@
 //! `storeVerify` and `storeDump`, which read a broker's store directly from disk. The first checks the commit log, the
-//! journal of metadata, the consume queues and the index; the second prints the records.
+//! journal (the metadata changes in that log), the consume queues and the index; each inconsistency is a *finding*. The
+//! second prints the records.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -82,8 +83,8 @@ fn store_failure(error: StoreError) -> Failure {
 
 fn open(store: &Store) -> Result<StoreReader, Failure> {
     let path = Path::new(&store.dir);
-    let given = store.commit_log.as_deref();
-    let commit_log_folders: Vec<PathBuf> = given
+    let commit_log_option = store.commit_log.as_deref();
+    let commit_log_folders: Vec<PathBuf> = commit_log_option
         .into_iter()
         .flat_map(|list| list.split(','))
         .map(str::trim)
@@ -110,7 +111,7 @@ fn open(store: &Store) -> Result<StoreReader, Failure> {
         ..ReaderOptions::default()
     };
     let reader = StoreReader::open(path, &options).map_err(store_failure)?;
-    match given {
+    match commit_log_option {
         Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
             "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
         ))),
@@ -124,7 +125,7 @@ pub(super) fn byte_progress_bar() -> ProgressBar {
     )
 }
 
-fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
+fn update_progress_bar(bar: &ProgressBar, progress: RecoveryProgress) {
     bar.set_length(progress.total);
     bar.set_position(progress.scanned);
 }
@@ -136,7 +137,7 @@ fn verify(store: &Store) -> Outcome {
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_with_observer(
         &reader,
-        &mut |progress| advance(&bar, progress),
+        &mut |progress| update_progress_bar(&bar, progress),
         &mut |record| journal.see(record),
     )
     .map_err(store_failure)?;
@@ -151,8 +152,8 @@ fn verify(store: &Store) -> Outcome {
         .map(ToString::to_string)
         .chain(listed_journal_findings())
         .collect();
-    // Corruption is the findings that neither a crash nor copying a running store explains. A broker repairs the others
-    // when it starts.
+    // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
+    // `damage` returns the others, the real corruption: a capped list, and their total.
     let (corruption, corruption_total) = report.findings.damage();
     let corruption: Vec<String> = corruption
         .iter()
@@ -220,7 +221,8 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // A corrupt range without a readable record header may have been a journal record too.
+    // Corruption in the journal can keep a broker from starting. If a corrupt range is a journal record, or is too
+    // corrupt to tell, but the journal check has found no gap, say that a start is safe.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
@@ -297,7 +299,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
                     }
                 }
             },
-            &mut |progress| advance(&bar, progress),
+            &mut |progress| update_progress_bar(&bar, progress),
         )
         .map_err(store_failure)?;
     bar.finish_and_clear();

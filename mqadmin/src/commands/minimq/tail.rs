@@ -34,6 +34,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
     confirmation: None,
+    // The command runs until it is interrupted, unless `--max` is given.
     run: &Run::in_mode(Mode::Endless("--max"), tail),
 }];
 
@@ -54,8 +55,8 @@ struct TailArgs {
     max: Option<u64>,
 }
 
-/// Whether retrying cannot help, as with a syntax error in the expression. Temporary refusals, such as from a broker
-/// that changes its role or stops, have a refusal kind.
+/// Whether retrying cannot help, as with a syntax error in the expression. Brokers attach a `refusal_kind` to refusals
+/// that are due to their own state, such as a role change, so a refusal without one is due to the request.
 fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }
@@ -130,8 +131,8 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let (mut batch, mut rewind) = (Vec::new(), args.last);
     if dialect::is_plain_mode() && args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
-        for missing in &found.errors {
-            warn(&format!("mqadmin tail: {missing}"));
+        for error in &found.errors {
+            warn(&format!("mqadmin tail: {error}"));
         }
         (batch, rewind) = (found.matches, 0);
         batch.reverse();
@@ -165,6 +166,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                     }
                 }
             }
+            // `true` includes the body.
             let line = message_line(&message, true);
             let mut report = Report::new(message_json(&message));
             report = if message.attempts() > 0 {
@@ -178,10 +180,10 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                 return Ok(Report::already_printed());
             }
         }
-        let Some((queue, next, messages, failed)) = pulls.next().await else {
+        let Some((queue, next, messages, pull_error)) = pulls.next().await else {
             return Ok(Report::already_printed());
         };
-        match failed {
+        match pull_error {
             Some(error) if is_permanent(&error) => return Err(error.into()),
             Some(error) => {
                 let text = error.to_string();

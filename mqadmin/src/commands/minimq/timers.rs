@@ -15,7 +15,7 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Upper limit of `--max`.
 const MAX_LISTED: usize = 100_000;
-/// Maximum number of messages that one command recalls by key. A broker's lookup by key finds few more than this.
+/// Maximum number of messages that one command recalls by key. It is just below a broker's limit for lookups by key.
 const MAX_RECALLED: usize = 1000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -61,6 +61,7 @@ pub(crate) struct TimerRecallArgs {
     handle: Option<String>,
 }
 
+/// Each column is `(heading, JSON field, cell)`. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<WaitingMessage>] = &[
     ("#Due", "due", |message| {
         formatted_cell(message.due_timestamp, text::time(message.due_timestamp))
@@ -91,20 +92,22 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
 
 pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     let max = args.max;
+    // Brokers that are down may have timed messages too. This makes the command report them, and exit as incomplete.
     cx.expect_sets_of(&args.topic).await?;
-    let (mut messages, missing) = waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
+    let (mut messages, error_lines) =
+        waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
     let has_more = messages.len() > max;
     messages.truncate(max);
     let more = has_more.then(|| "More messages wait: --max shows them.".to_owned());
     Ok(Report::default()
         .columns(&messages, COLUMNS)
         .lines(more)
-        .with_failures(missing))
+        .with_failures(error_lines))
 }
 
 pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let mut searched_brokers_hint = None;
-    let (handles, mut missing) = match (
+    let (handles, mut error_lines) = match (
         args.handle.as_deref(),
         args.topic.as_deref(),
         args.key.as_deref(),
@@ -112,7 +115,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {
             cx.expect_sets_of(topic).await?;
-            let (messages, mut missing) = waiting(cx, topic, Some(key), MAX_RECALLED).await?;
+            let (messages, mut error_lines) = waiting(cx, topic, Some(key), MAX_RECALLED).await?;
             // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
             // tell whether one is missing.
             let route = cx.admin.topic_route(topic).await?;
@@ -120,12 +123,12 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             let hint = &*searched_brokers_hint.insert(format!(
                 "Looked at {names}. If the topic has a broker that is away, repeat this when it is back."
             ));
-            if messages.is_empty() && missing.is_empty() {
+            if messages.is_empty() && error_lines.is_empty() {
                 return Err(Failure::NotFound(format!(
                     "no message with the key or id {key} waits for topic {topic}. {hint}"
                 )));
             }
-            missing.extend(
+            error_lines.extend(
                 (messages.len() == MAX_RECALLED).then(|| {
                     "more messages may wait with this key: run the command again".to_owned()
                 }),
@@ -135,7 +138,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
                     .into_iter()
                     .map(|message| message.recall_handle)
                     .collect(),
-                missing,
+                error_lines,
             )
         }
         _ => {
@@ -161,9 +164,9 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     if let Some(failure) = failures.pop_if(|_| recalled.is_empty()) {
         return Err(failure);
     }
-    missing.extend(failures.iter().map(Failure::describe));
+    error_lines.extend(failures.iter().map(Failure::describe));
     let lines = recalled.iter().map(|id| format!("{id} is recalled"));
     Ok(Report::new(json!({ "recalled": recalled }))
         .lines(lines.chain(searched_brokers_hint))
-        .with_failures(missing))
+        .with_failures(error_lines))
 }

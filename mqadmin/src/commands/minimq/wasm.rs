@@ -19,8 +19,8 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// A filter's hash and size, and what was observed in its runs so far. A `--where` expression has neither log lines nor
-/// parameters.
+/// A filter's hash and size, and what was observed in its runs so far. Also used for a `--where` filter expression, for
+/// which the last two fields stay empty.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
@@ -75,7 +75,9 @@ mod engine {
     pub(crate) struct LocalFilter {
         filter: Arc<Filter>,
         context: FilterContext,
+        /// The filter's parameters, once `observed_with` has set them.
         deployment: Option<Arc<Deployment>>,
+        /// Records the filter's log lines, and which parameters it reads.
         observer: Arc<Observer>,
         instance: Option<Instance>,
     }
@@ -134,6 +136,7 @@ mod engine {
 
         /// Runs the filter, and returns whether it keeps the message.
         pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
+            // Reuse the instance, unless it can no longer be used.
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,
                 None => instantiate(&self.filter, self.context.clone(), self.deployment.clone())

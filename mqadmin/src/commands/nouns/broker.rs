@@ -1,4 +1,6 @@
-//! The verbs of `mqadmin broker`, which show and change one broker or one broker set (a master and its slaves).
+//! The verbs of `mqadmin broker`, which show and change one broker or one broker set (a master and its slaves). A
+//! `Verb::Alias` runs the one-word command that it names. "Keys" are configuration keys, and a key's origin is where
+//! its value was set.
 
 use clap::Args;
 use serde_json::json;
@@ -77,7 +79,8 @@ struct AlterArgs {
     set: Vec<Setting>,
 }
 
-// The hidden options are RocketMQ 5's way to name a slave.
+// Reuses the options of `electMaster`. `set` and `cluster`, with which RocketMQ 5 names a slave, still work but are
+// hidden from the help.
 #[derive(Args)]
 #[command(mut_arg("broker", positional))]
 #[command(mut_arg("set", |arg| arg.hide(true)), mut_arg("cluster", |arg| arg.hide(true)))]
@@ -108,13 +111,14 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     });
     let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
     let mut sections = vec![("members", table)];
+    // The master has broker id 0.
     if let Some(master) = members.iter().find(|member| member.address.id == 0) {
         sections.extend(scaling::describe_set(cx, &master.address).await);
     }
     let states = members
         .iter()
         .map(|member| format!("{} {}", member.role(), member.health()));
-    let state = match Vec::from_iter(states).join(", ") {
+    let summary = match Vec::from_iter(states).join(", ") {
         states if states.is_empty() => format!(
             "Broker {} answers, but no name server lists it.",
             args.broker
@@ -124,7 +128,7 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     Ok(describe_report(
         cx,
         json!({ "broker": args.broker, "origins": origins.unwrap_or_default() }),
-        state,
+        summary,
         settings,
         sections,
     ))

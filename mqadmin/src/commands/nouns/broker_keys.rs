@@ -34,8 +34,8 @@ pub(super) enum KeyListing {
     Changed,
 }
 
-/// The settings of a broker, and where each non-default value comes from. RocketMQ and earlier releases report no such
-/// origins.
+/// Returns a report of the targeted brokers' settings, and a map from each non-default key to the source of its value.
+/// The map is `None` for several brokers, and for RocketMQ and earlier releases, which report no sources.
 pub(super) async fn describe(
     cx: &Context,
     target: &Target,
@@ -82,6 +82,8 @@ pub(super) async fn alter_broker(cx: &Context, target: &Target, settings: &[Sett
     Ok(report.line("This change is local: other members, a replacement and a restored store do not get it. With a catalog, `mqadmin cluster alter` covers them."))
 }
 
+/// Changes keys through the catalog if all brokers support that. Otherwise changes them locally at each broker, and
+/// says why.
 pub(super) async fn alter_cluster(
     cx: &Context,
     target: &Target,
@@ -120,7 +122,8 @@ async fn outdated_broker<'c>(
         match answer {
             Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
             Err(error) if is_unsupported_request(&error) => return Ok(Some(addr)),
-            // Only the proposer, the master that submits our change to the catalog, has to be reachable.
+            // The proposer, the master that submits the change to the catalog, is unreachable. Other brokers may be
+            // down.
             Err(error) if *addr == catalog.proposer => return Err(error.into()),
             _ => {}
         }
@@ -128,6 +131,7 @@ async fn outdated_broker<'c>(
     Ok(None)
 }
 
+/// Writes each key to the catalog, and waits until the masters have applied it.
 async fn alter_catalog(
     cx: &Context,
     target: &Target,

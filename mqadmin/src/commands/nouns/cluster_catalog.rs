@@ -117,6 +117,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     }
     let candidate = read_candidate(cx, set).await?;
     let outcome = candidate.join(cx, prefer.as_slice()).await?;
+    // Wait until the catalog has been applied, and report what lags behind as failures.
     let target = Target {
         broker: Some(set.clone()),
         cluster: None,
@@ -188,7 +189,8 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         .status(&StatusQuery::default())
         .await
     {
-        // Name servers that do not support catalogs count as having none.
+        // Every refusal is a failure, except `Unsupported`: name servers without support for catalogs count as having
+        // none.
         Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
         answer => (answer.unwrap_or_default(), None),
     };
@@ -214,8 +216,8 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         }
         (None, None) => report.line(format!("{cluster} has no catalog: `mqadmin cluster init` makes one")),
     };
-    let is_outdated = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
-    let report = report.with_failures(is_outdated.then(|| {
+    let has_lost_changes = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
+    let report = report.with_failures(has_lost_changes.then(|| {
         format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
     }));
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))

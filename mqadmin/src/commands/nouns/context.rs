@@ -1,5 +1,6 @@
-//! The verbs of `mqadmin context`. As in kubectl, a saved context is a named connection profile: name servers, an
-//! account and TLS settings. It is unrelated to the type `Context`, the environment in which a command runs.
+//! The subcommands ("verbs") of `mqadmin context` (a "noun"). As in kubectl, a saved context is a named connection
+//! profile: name servers, an account and TLS settings. It is unrelated to the type `Context`, the environment in which
+//! a command runs.
 
 use std::future::ready;
 
@@ -92,6 +93,7 @@ struct ContextRow {
     is_current: bool,
 }
 
+/// Each column is (text heading, JSON key, cell).
 const COLUMNS: &[Column<ContextRow>] = &[
     ("#Context", "name", |row| plain_cell(&*row.saved.name)),
     ("#Name Servers", "nameServers", |row| {
@@ -111,7 +113,8 @@ const COLUMNS: &[Column<ContextRow>] = &[
     }),
 ];
 
-fn folder(cx: &Context) -> Result<ContextFolder, Failure> {
+/// The folder with this user's saved contexts. Refuses the global option `--context`, which would be ignored here.
+fn user_context_folder(cx: &Context) -> Result<ContextFolder, Failure> {
     if cx.common.context.is_some() {
         return Err(Failure::Usage(
             "--context has no effect here: put the name after the verb".to_owned(),
@@ -129,7 +132,7 @@ fn override_warning() -> Option<String> {
 }
 
 fn list(cx: &Context) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
     let current = folder.current()?;
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for name in folder.names()? {
@@ -148,7 +151,7 @@ fn list(cx: &Context) -> Outcome {
 }
 
 fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
     let current = folder.current()?;
     let name = args.name.as_ref().or(current.as_ref()).ok_or_else(|| {
         Failure::NotFound(
@@ -167,7 +170,7 @@ fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
 }
 
 fn add(cx: &Context, AddArgs { name, replace }: &AddArgs) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
     let Some(name_servers) = cx.common.name_servers.clone() else {
         return Err(Failure::Usage(
             "give the context's name servers with -n HOST:PORT".to_owned(),
@@ -194,7 +197,7 @@ fn add(cx: &Context, AddArgs { name, replace }: &AddArgs) -> Outcome {
 }
 
 fn select(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
     let message = format!(
         "context {name} is in use: {}",
         folder.read(name)?.name_servers
@@ -206,12 +209,13 @@ fn select(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
 }
 
 fn unset(cx: &Context) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
     write_unless_dry_run(cx, "no context is in use", || folder.set_current(None))
 }
 
 fn delete(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
-    let folder = folder(cx)?;
+    let folder = user_context_folder(cx)?;
+    // Fails if there is no such context, also in a dry run.
     folder.existing(name)?;
     write_unless_dry_run(cx, &format!("context {name} is deleted"), || {
         folder.delete(name)

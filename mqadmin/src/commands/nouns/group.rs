@@ -1,5 +1,7 @@
-//! The verbs of `mqadmin group`, which create, describe, change, pause, seek and delete consumer groups. A group has
-//! settings at each broker set (a master and its slaves).
+//! The subcommands (verbs) of `mqadmin group`, which create, describe, change, pause, seek and delete consumer groups.
+//!
+//! A group has settings at each broker set (a master and its slaves): RocketMQ's fixed fields, and
+//! free-form *attributes* such as `consume.rate`. A server-side message filter may be *attached* to a group.
 
 use clap::Args;
 use minimq_protocol::body::{ConsumeStats, attribute_changes};
@@ -166,10 +168,11 @@ impl GroupArgs {
 async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
-    let result_text = changes
-        .check_create(cx, Kind::Group, &args.name, &target)
+    // Fails if the group exists with other values. Otherwise returns "created" or "already exists".
+    let result_verb = changes
+        .check_create_and_describe(cx, Kind::Group, &args.name, &target)
         .await?;
-    patch(cx, &args.name, changes, &target, result_text).await
+    write_changes(cx, &args.name, changes, &target, result_verb).await
 }
 
 async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome {
@@ -185,17 +188,17 @@ async fn alter(cx: &Context, AlterArgs { group, unset }: &AlterArgs) -> Outcome 
 
 async fn set_consume_enabled(cx: &Context, args: &PauseArgs, may_consume: bool) -> Outcome {
     let changes = Changes::default().with("consumeEnable", Some(may_consume))?;
-    let result_text = if may_consume { "resumed" } else { "paused" };
-    change(cx, &args.group, changes, &args.target, result_text).await
+    let result_verb = if may_consume { "resumed" } else { "paused" };
+    change(cx, &args.group, changes, &args.target, result_verb).await
 }
 
-/// Changes an existing group, and reports the old and new values. `result_text` is the report's verb, such as "paused".
+/// Changes an existing group, and reports the old and new values. `result_verb` is the report's verb, such as "paused".
 pub(super) async fn change(
     cx: &Context,
     name: &str,
     changes: Changes,
     target: &Target,
-    result_text: &str,
+    result_verb: &str,
 ) -> Outcome {
     let target = target.or_only_cluster(cx).await?;
     changes.check_alter(cx, Kind::Group, name, &target).await?;
@@ -204,32 +207,34 @@ pub(super) async fn change(
         cx,
         &changes.keys(),
         read,
-        patch(cx, name, changes, &target, result_text),
+        write_changes(cx, name, changes, &target, result_verb),
     )
     .await
 }
 
 /// Writes `changes` to the group, which is created if necessary. Keys that are not fixed fields become attributes.
-async fn patch(
+async fn write_changes(
     cx: &Context,
     name: &str,
     mut changes: Changes,
     target: &Target,
-    result_text: &str,
+    result_verb: &str,
 ) -> Outcome {
     let update = GroupUpdate {
         name,
-        consume_enable: changes.take("consumeEnable", boolean)?,
-        consume_from_min_enable: changes.take("consumeFromMinEnable", boolean)?,
-        consume_broadcast_enable: changes.take("consumeBroadcastEnable", boolean)?,
-        retry_queue_nums: changes.take("retryQueueNums", integer)?,
-        retry_max_times: changes.take("retryMaxTimes", integer)?,
-        broker_id: changes.take("brokerId", integer)?,
-        which_broker_when_consume_slowly: changes.take("whichBrokerWhenConsumeSlowly", integer)?,
-        notify_consumer_ids_changed: changes.take("notifyConsumerIdsChangedEnable", boolean)?,
-        consume_message_orderly: changes.take("consumeMessageOrderly", boolean)?,
-        consume_timeout_minute: changes.take("consumeTimeoutMinute", within(0..=i32::MAX))?,
-        retry_policy: changes.take("groupRetryPolicy", retry_policy)?,
+        consume_enable: changes.take_field("consumeEnable", boolean)?,
+        consume_from_min_enable: changes.take_field("consumeFromMinEnable", boolean)?,
+        consume_broadcast_enable: changes.take_field("consumeBroadcastEnable", boolean)?,
+        retry_queue_nums: changes.take_field("retryQueueNums", integer)?,
+        retry_max_times: changes.take_field("retryMaxTimes", integer)?,
+        broker_id: changes.take_field("brokerId", integer)?,
+        which_broker_when_consume_slowly: changes
+            .take_field("whichBrokerWhenConsumeSlowly", integer)?,
+        notify_consumer_ids_changed: changes
+            .take_field("notifyConsumerIdsChangedEnable", boolean)?,
+        consume_message_orderly: changes.take_field("consumeMessageOrderly", boolean)?,
+        consume_timeout_minute: changes.take_field("consumeTimeoutMinute", within(0..=i32::MAX))?,
+        retry_policy: changes.take_field("groupRetryPolicy", retry_policy)?,
         attributes: changes
             .attributes()?
             .map(|text| attribute_changes(&text).map_err(Failure::Usage))
@@ -238,7 +243,7 @@ async fn patch(
     };
     let done = update.run(cx, target).await?;
     Ok(
-        settings::result_report(Kind::Group, name, result_text, &done.brokers)
+        settings::result_report(Kind::Group, name, result_verb, &done.brokers)
             .with_failures(done.failures),
     )
 }
@@ -248,14 +253,15 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         .or_only_cluster(cx)
         .await?;
     let done = delete_group(cx, &target, &args.group, args.with_offsets).await?;
-    // The only warning of a deletion is that the group was not found. Its offsets may still have existed.
-    let result_text = if done.warning.is_some() {
+    // A warning means that the group's settings were not found. With `--with-offsets`, leftover offsets may still have
+    // been deleted, so that case does not count as "found nothing".
+    let result_verb = if done.warning.is_some() {
         "does not exist"
     } else {
         "deleted"
     };
     Ok(
-        settings::result_report(Kind::Group, &args.group, result_text, &done.brokers)
+        settings::result_report(Kind::Group, &args.group, result_verb, &done.brokers)
             .found_nothing(done.warning.is_some() && !args.with_offsets)
             .with_warnings(done.warning)
             .with_failures(done.failures),
@@ -267,7 +273,8 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached before the group's first consumer creates its settings.
+    // A filter can be attached to a group that has no settings yet. So tolerate missing settings if there is a filter;
+    // otherwise `existing` fails for an unknown group.
     let found = if attached.as_ref().is_ok_and(|filters| !filters.is_empty()) {
         Kind::Group.settings(cx, group, &masters).await?
     } else {
@@ -283,8 +290,8 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     let offline = Report::new(json!([])).line("No member is connected.");
     let no_offsets = Report::default().line("The group has no offsets yet.");
     let (members, progress) = (
-        or_if_not_found(members, offline),
-        or_if_not_found(progress, no_offsets),
+        report_or_fallback(members, offline),
+        report_or_fallback(progress, no_offsets),
     );
     // Errors are ignored here, because the progress section reports the masters that do not answer.
     let lag = lags
@@ -328,6 +335,7 @@ fn summary_line(group: &str, sets: &[SetSettings], members: &Report, lag: &Group
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
+/// The lag for each topic. The table is printed only on a terminal, but is always part of the JSON output.
 fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
@@ -343,9 +351,9 @@ fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     }
 }
 
-fn or_if_not_found(outcome: Outcome, otherwise: Report) -> Report {
+fn report_or_fallback(outcome: Outcome, if_not_found: Report) -> Report {
     outcome.unwrap_or_else(|failure| match failure.kind() {
-        FailureKind::NotFound => otherwise,
+        FailureKind::NotFound => if_not_found,
         _ => Report::failed(failure),
     })
 }
@@ -413,6 +421,7 @@ fn seek_summary(
     )
 }
 
+/// The one topic that the group reads, ignoring its retry topic. Fails unless there is certainly exactly one.
 async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
     let masters = Target::default().masters_or_all(cx).await?;
     let (groups, failures) = lag::read(cx, &masters, Scope::Group(group)).await?;

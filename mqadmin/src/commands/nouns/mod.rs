@@ -44,7 +44,7 @@ pub(crate) const NOUNS: &[Noun] = &[
 
 pub(crate) struct Noun {
     pub(crate) name: &'static str,
-    /// Other accepted names: the plural, and the terms of other tools.
+    /// Other accepted names: the plural, and what other message queue tools call this noun.
     synonyms: &'static [&'static str],
     pub(crate) verbs: &'static [Verb],
 }
@@ -68,6 +68,7 @@ impl Noun {
         std::iter::once(self.name).chain(self.synonyms.iter().copied())
     }
 
+    /// Whether the command's name starts with this noun.
     pub(crate) fn owns(&self, spec: &CommandSpec) -> bool {
         spec.name.split(' ').next() == Some(self.name)
     }
@@ -87,6 +88,7 @@ fn positional(option: Arg) -> Arg {
     option.short(None).long(None)
 }
 
+// The options `A` of a flat command, with the group given as a positional argument.
 #[derive(Args)]
 #[command(mut_arg("group", positional))]
 struct WithPositionalGroup<A: Args> {

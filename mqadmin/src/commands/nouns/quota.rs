@@ -1,5 +1,5 @@
-//! The verbs of `mqadmin quota`, which list, set and remove rate limits. A quota is stored as an attribute of its
-//! owner: a topic, a consumer group or a user.
+//! The subcommands ("verbs") of `mqadmin quota` (a "noun"), which list, set and remove rate limits. A quota is stored
+//! as an attribute of its owner: a topic, a consumer group or a user (also called an account).
 
 use clap::{Args, ValueEnum};
 use minimq_protocol::internal::attributes::{CONSUME_RATE, SEND_BYTES, SEND_RATE};
@@ -27,7 +27,7 @@ pub(super) const NOUN: Noun = Noun {
             example: "quota set user shop send.rate=1000 consume.rate=2000",
             confirmation: None,
             run: &Run::of(async |cx, args: &SetArgs| {
-                change(cx, &args.owner, Changes::new(&args.limits, &[])?).await
+                change_quotas(cx, &args.owner, Changes::new(&args.limits, &[])?).await
             }),
         }),
         Verb::Command(CommandSpec {
@@ -36,7 +36,7 @@ pub(super) const NOUN: Noun = Noun {
             example: "quota unset topic Orders send.rate",
             confirmation: None,
             run: &Run::of(async |cx, args: &UnsetArgs| {
-                change(cx, &args.owner, Changes::new(&[], &args.quotas)?).await
+                change_quotas(cx, &args.owner, Changes::new(&[], &args.quotas)?).await
             }),
         }),
     ],
@@ -82,7 +82,7 @@ enum OwnerKind {
 }
 
 impl OwnerKind {
-    fn quotas(self) -> &'static [&'static str] {
+    fn supported_quotas(self) -> &'static [&'static str] {
         match self {
             Self::Topic => &[SEND_RATE.key, SEND_BYTES.key],
             Self::Group => &[CONSUME_RATE.key],
@@ -91,16 +91,16 @@ impl OwnerKind {
     }
 }
 
-async fn change(cx: &Context, owner: &Owner, changes: Changes) -> Outcome {
+async fn change_quotas(cx: &Context, owner: &Owner, changes: Changes) -> Outcome {
     let Owner { kind, name, target } = owner;
     if let Some(key) = changes
         .keys()
         .iter()
-        .find(|key| !kind.quotas().contains(&key.as_str()))
+        .find(|key| !kind.supported_quotas().contains(&key.as_str()))
     {
         return Err(Failure::Usage(format!(
             "{name} can have no quota {key}: choose {}",
-            kind.quotas().join(" or ")
+            kind.supported_quotas().join(" or ")
         )));
     }
     match kind {
@@ -110,13 +110,14 @@ async fn change(cx: &Context, owner: &Owner, changes: Changes) -> Outcome {
     }
 }
 
+/// Changes a user's quotas, and reports their old and new values.
 async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Target) -> Outcome {
     let args = UpdateAccountQuotaArgs {
         target: target.or_only_cluster(cx).await?,
         account: name.to_owned(),
         attributes: changes.attributes()?.unwrap_or_default(),
     };
-    let read = async |cx: &Context| {
+    let read_current_quotas = async |cx: &Context| {
         let brokers = args.target.settings_sources(cx, Needs::Master).await?;
         let (answers, _) = cx
             .fan_out(&brokers, |addr| account_quotas(cx, addr))
@@ -127,5 +128,11 @@ async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Ta
                 .map(|(_, accounts)| of_attributes(accounts.get(name))),
         ))
     };
-    with_value_diff(cx, &changes.keys(), read, update_account(cx, &args)).await
+    with_value_diff(
+        cx,
+        &changes.keys(),
+        read_current_quotas,
+        update_account(cx, &args),
+    )
+    .await
 }

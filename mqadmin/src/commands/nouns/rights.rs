@@ -96,6 +96,7 @@ fn actions_of(entry: &PolicyEntryInfo) -> ActionNames {
         .collect()
 }
 
+/// The names of the actions, or just `All` if none is missing.
 fn collapse_actions(actions: &ActionNames) -> Vec<String> {
     if actions.len() == Actions::NAMED.len() {
         return vec![ALL.to_owned()];
@@ -133,7 +134,7 @@ impl RightArgs {
         )
     }
 
-    async fn entries(&self, cx: &Context, addr: &str) -> Result<Vec<PolicyEntryInfo>, Error> {
+    async fn fetch_entries(&self, cx: &Context, addr: &str) -> Result<Vec<PolicyEntryInfo>, Error> {
         let acl = cx
             .admin
             .acl(addr, &self.subject())
@@ -160,7 +161,7 @@ impl RightArgs {
         let change = async |addr: &str| {
             // Read from the master: a lagging slave's entries could bring back a revoked right.
             let present = self
-                .entries(cx, master_of(&brokers, addr).unwrap_or(addr))
+                .fetch_entries(cx, master_of(&brokers, addr).unwrap_or(addr))
                 .await?;
             let (mut kept, mut emptied) = (Vec::new(), Vec::new());
             for resource in self.resources() {
@@ -172,7 +173,7 @@ impl RightArgs {
                 }
                 kept.append(&mut entries);
             }
-            self.store(cx, addr, kept, &emptied).await
+            self.write_entries(cx, addr, kept, &emptied).await
         };
         let report = change_everywhere(cx, &target, result_text, change).await?;
         let rule = self.rule(&Vec::from_iter(self.resources()).join(", "));
@@ -181,7 +182,8 @@ impl RightArgs {
             .line(format!("user {}: {result_text} {rule}", self.user)))
     }
 
-    async fn store(
+    /// Writes `entries` to the broker, and deletes the entries of the `emptied` resources.
+    async fn write_entries(
         &self,
         cx: &Context,
         addr: &str,
@@ -206,11 +208,12 @@ impl RightArgs {
     }
 
     /// A warning for each action that a wider entry, or the user's type, still allows.
-    async fn remaining_rights(&self, cx: &Context, addr: &str) -> Vec<String> {
+    async fn still_allowed_warnings(&self, cx: &Context, addr: &str) -> Vec<String> {
         let mut warnings = Vec::new();
         for resource in self.resources() {
             for action in &self.actions {
-                // Ignore errors: brokers check only single resources, and not every account may ask.
+                // Skip the warning if the check fails: brokers cannot check a resource pattern, and not every account
+                // may ask.
                 if let Ok(verdict) = cx
                     .admin
                     .check_access(addr, &self.user, action, resource, None)
@@ -285,7 +288,7 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
             right.user
         );
         let exists = async |addr: &str| {
-            Ok(entries_for_resource(&right.entries(cx, addr).await?, resource).any(is_match))
+            Ok(entries_for_resource(&right.fetch_entries(cx, addr).await?, resource).any(is_match))
         };
         check_exists(cx, &target, &what, exists).await?;
     }
@@ -299,7 +302,7 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
     let changed_broker = report.json()["brokers"][0].as_str().map(str::to_owned);
     Ok(
         match changed_broker.filter(|_| !right.deny && !cx.dry_run) {
-            Some(addr) => report.with_warnings(right.remaining_rights(cx, &addr).await),
+            Some(addr) => report.with_warnings(right.still_allowed_warnings(cx, &addr).await),
             None => report,
         },
     )

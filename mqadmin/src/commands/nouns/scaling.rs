@@ -1,6 +1,9 @@
 //! The commands that move queues between broker sets (each a master and its slaves). `topic resize` changes a topic's
 //! queues or sets. `broker drain` sends a set's producers elsewhere, `broker resume` undoes that, and `broker retire`
 //! removes a drained set. "Remains" are the messages still left at a set, such as unread ones, timers and dead letters.
+//!
+//! Moving queues changes which queue a message key maps to. To keep the order of messages, the sends to an ordered
+//! topic are *paused* during the move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,16 +117,16 @@ fn parse_remains_kinds(text: &str) -> Result<BTreeSet<RemainsKind>, WrongValue> 
 async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
     let topic = &args.wanted.topic;
     let session = Session::begin(cx, &args.scaling).await?;
-    let done = if args.abort {
+    let resized = if args.abort {
         resize::abort(&session, topic).await?
     } else {
         resize::resize(&session, &args.wanted).await?
     };
-    let unfinished = done.unfinished();
+    let old_queues_failure = resized.unfinished();
     let result = if args.abort { "as before" } else { "resized" };
     Ok(headline(cx, "topic", topic, result)
-        .section("topics", moves_table(&[done.change]))
-        .with_failures(unfinished))
+        .section("topics", moves_table(&[resized.change]))
+        .with_failures(old_queues_failure))
 }
 
 async fn drain_or_resume(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
@@ -171,14 +174,14 @@ pub(super) async fn describe_set(
     let mut query = RemainsQuery::default();
     query.with_removed_queues = entry.state == SetState::Retired;
     let remains = cx.admin.count_remains(&master.addr, &query).await;
-    let left = match remains.map_err(Failure::from) {
+    let remains_section = match remains.map_err(Failure::from) {
         Ok(remains) => remains_table(&remains.items),
         Err(failure) if failure.is_denied() => {
             Report::default().line("Only an admin account sees what is left.")
         }
         Err(failure) => Report::failed(failure),
     };
-    vec![("state", state), ("left", left)]
+    vec![("state", state), ("left", remains_section)]
 }
 
 fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {

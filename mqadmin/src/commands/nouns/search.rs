@@ -1,6 +1,9 @@
 //! `mqadmin topic search`. A key or an id is looked up in the brokers' index; any other search scans the topic. A
 //! message's "location" says where it is now: in a queue of its topic, or elsewhere, such as among timed messages,
 //! retries or dead letters.
+//!
+//! A broker *set* is a master and its slaves. The `expect_*` calls make the command report an incomplete result if a
+//! set that may hold matches is down.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -73,9 +76,11 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         return Ok(locations_report(search.run(cx).await?, selection));
     };
     cx.expect_sets_of(topic).await?;
-    // There are two lookups. `search.run` finds a message at any location, but not all brokers support it.
-    // `search_queues` finds only those in the topic's queues. A search by key on a terminal shows the first; all others
-    // show the second, with the locations added if they are known.
+    // Two kinds of lookup exist. `search.run` finds messages at any location, but not all brokers support it.
+    // `search_queues` finds only those in the topic's queues. The cases are:
+    // - A search by key on a terminal shows the result of `search.run`.
+    // - Any other search shows that of `search_queues`, with the locations added.
+    // - If `search.run` is unavailable, only the queues are searched.
     match search
         .run(cx)
         .await
@@ -161,14 +166,14 @@ fn location_json(
 
 /// Adds the locations to the report of a search in the topic's queues, as JSON and warnings only. The report's text and
 /// exit status stay the same.
-fn with_locations(report: Report, found: KeyMatches, form: OutputFormat) -> Report {
+fn with_locations(report: Report, found: KeyMatches, output_format: OutputFormat) -> Report {
     let mut warnings = found.unsearched;
     warnings.retain(|warning| !report.failures().contains(warning));
     if found.is_truncated && report.json()["stopped"].is_null() {
         warnings.push(TRUNCATED_HINT.to_owned());
     }
     for located in &found.messages {
-        if form == OutputFormat::Text && located.location.stage != Stage::Queued {
+        if output_format == OutputFormat::Text && located.location.stage != Stage::Queued {
             let id = located.message.id();
             warnings.push(format!("message {id} is {}", located.stage_text()));
         }
@@ -198,7 +203,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .fan_out(&addrs, async |addr| {
             let mut found = cx.admin.query_at(addr, lookup, args.id.is_some()).await?;
             if found.is_empty() && args.id.is_some() {
-                found.extend(by_offset_id(cx, addr, lookup).await);
+                found.extend(find_by_offset_id(cx, addr, lookup).await);
             }
             Ok(found)
         })
@@ -225,14 +230,14 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
     let (mut messages, mut lines) = (Vec::new(), Vec::new());
     for (set, message) in &found {
         let mut value = record_json(message.record(), set, message.body());
-        lines.push(Charset::Utf8.line_at(set, message, true));
+        lines.push(Charset::Utf8.line_with_broker(set, message, true));
         if args.id.is_some() {
             match tracks(cx, message).await {
                 Ok(tracks) => {
                     lines.extend(track_lines(cx, message, &tracks).await);
                     value["tracks"] = json!(tracks);
                 }
-                Err(unknown) => lines.push(format!("  {unknown}")),
+                Err(error_text) => lines.push(format!("  {error_text}")),
             }
         }
         messages.push(value);
@@ -269,10 +274,14 @@ async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<
     lines.collect()
 }
 
-/// Looks up a broker-assigned id, which holds a commit log offset and the address of the master that stored the
-/// message. The broker at `addr` is asked instead, since a later master of that broker set has the same log. Other sets
-/// have no message at that offset, or one with another id.
-async fn by_offset_id(cx: &Context, addr: &str, lookup: MessageLookup<'_>) -> Option<Delivery> {
+/// Looks up an offset id, which consists of a commit log offset and the address of the master that stored the message.
+/// That address may be outdated after a failover, so it is ignored, and the broker at `addr` is asked for the offset.
+/// The result counts only if it has the requested id and topic.
+async fn find_by_offset_id(
+    cx: &Context,
+    addr: &str,
+    lookup: MessageLookup<'_>,
+) -> Option<Delivery> {
     let id: OffsetId = lookup.key.parse().ok()?;
     let message = cx.admin.message_at(addr, id.physical_offset).await.ok()?;
     let is_match = message.offset_id().eq_ignore_ascii_case(lookup.key)

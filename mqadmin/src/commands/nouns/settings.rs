@@ -1,6 +1,7 @@
-//! Settings for the verbs `create`, `alter` and `describe`: parses `--set KEY=VALUE` and `--unset KEY`, checks them
-//! against the existing topic or group, and prints the table of settings. Each broker set (a master and its slaves) has
-//! its own copy of the settings.
+//! Settings for `mqadmin topic` and `mqadmin group` with the verbs `create`, `alter` and `describe`: parses
+//! `--set KEY=VALUE` and `--unset KEY`, checks them against the existing topic or group, and prints the table of
+//! settings. A key is either a fixed field, such as `perm`, or an optional *attribute*, such as `reserve.time`. Each
+//! broker set (a master and its slaves) has its own copy of the settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -84,7 +85,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Adds the value of an option that is short for `--set`.
+    /// Adds the value of a dedicated option, if it was given, as if it had been written as `--set key=value`.
     pub(super) fn with(mut self, key: &str, value: Option<impl ToString>) -> Result<Self, Failure> {
         if let Some(value) = value {
             self.insert(key, Some(value.to_string()))?;
@@ -106,7 +107,7 @@ impl Changes {
     }
 
     /// Removes and parses a key that is a fixed field of the topic or group, and not an attribute.
-    pub(super) fn take<T, E: Display>(
+    pub(super) fn take_field<T, E: Display>(
         &mut self,
         key: &str,
         parse: impl Fn(&str) -> Result<T, E>,
@@ -122,7 +123,7 @@ impl Changes {
         }
     }
 
-    /// The keys that `take` has not removed, as attribute changes in the form `+key=value,-key`.
+    /// The keys that remain after the fixed fields were taken, as attribute changes in the form `+key=value,-key`.
     pub(super) fn attributes(&self) -> Result<Option<String>, Failure> {
         let parts = Vec::from_iter(self.0.iter().map(|(key, value)| match value {
             Some(value) => format!("+{key}={value}"),
@@ -139,14 +140,14 @@ impl Changes {
 
     /// Makes `create` idempotent: fails if the topic or group exists with other values. Returns the words for the
     /// report: "created" or "already exists".
-    pub(super) async fn check_create(
+    pub(super) async fn check_create_and_describe(
         &self,
         cx: &Context,
         kind: Kind,
         name: &str,
         target: &Target,
     ) -> Result<&'static str, Failure> {
-        let sets = present_settings(cx, kind, name, target).await?;
+        let sets = current_settings(cx, kind, name, target).await?;
         for (key, requested) in &self.0 {
             let requested = requested.as_ref().map(|value| canonical(key, value));
             if sets
@@ -167,7 +168,8 @@ impl Changes {
         })
     }
 
-    /// Keeps `alter` from creating something under a mistyped name.
+    /// Fails if there is nothing to change, or if the topic or group does not exist. `alter` would otherwise create it
+    /// under a mistyped name.
     pub(super) async fn check_alter(
         &self,
         cx: &Context,
@@ -207,7 +209,7 @@ async fn topic_in_catalog(
 }
 
 /// The current settings at each set that has the topic or group, and `None` for each set that would get it.
-async fn present_settings(
+async fn current_settings(
     cx: &Context,
     kind: Kind,
     name: &str,
@@ -233,7 +235,7 @@ pub(super) async fn read_existing(
     name: &str,
     target: &Target,
 ) -> Result<Vec<Settings>, Failure> {
-    let sets = present_settings(cx, kind, name, target).await?;
+    let sets = current_settings(cx, kind, name, target).await?;
     Ok(sets.into_iter().flatten().collect())
 }
 
@@ -251,7 +253,7 @@ pub(super) fn result_report(
     brokers: &[String],
 ) -> Report {
     let noun = kind.noun();
-    // The cluster's catalog of settings accepts a change even if the only affected set is down.
+    // No broker has applied the change if the only affected set is down. It is then stored only in the catalog.
     let location = if brokers.is_empty() {
         "the catalog".to_owned()
     } else {

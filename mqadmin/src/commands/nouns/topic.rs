@@ -1,5 +1,6 @@
-//! The verbs of `mqadmin topic`. `create`, `alter`, `delete` and `describe` are implemented here; the others reuse
-//! other commands. A topic has queues and settings at one or more broker sets (each a master and its slaves).
+//! The subcommands ("verbs") of `mqadmin topic` (a "noun"). `create`, `alter`, `delete` and `describe` are implemented
+//! here; the others reuse other commands. A topic has queues and settings at one or more broker sets (each a master and
+//! its slaves).
 
 use clap::Args;
 use minimq_protocol::internal::limits::MAX_QUEUES;
@@ -105,7 +106,8 @@ struct TopicArgs {
     target: Target,
 }
 
-// Only `create` has -p. In `updateTopic`, -p is the permission, so using it that way with `alter` would remove queues.
+// Only `create` has -p, for the number of queues. In RocketMQ's `updateTopic`, -p is the permission. If `alter` had -p,
+// a user who typed `-p 6` out of habit would shrink the topic to 6 queues.
 #[derive(Args)]
 #[command(mut_arg("queues", |arg| arg.short('p')))]
 struct CreateArgs {
@@ -150,14 +152,15 @@ impl TopicArgs {
 async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
+    // Fails if the topic exists with other values. Otherwise returns "created" or "already exists".
     let result_text = changes
-        .check_create(cx, Kind::Topic, &args.name, &target)
+        .check_create_and_describe(cx, Kind::Topic, &args.name, &target)
         .await?;
     let update = TopicUpdate {
         name: &args.name,
         ..TopicUpdate::default()
     };
-    patch(cx, update, changes, &target, result_text).await
+    apply_changes(cx, update, changes, &target, result_text).await
 }
 
 async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome {
@@ -178,26 +181,26 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
         cx,
         &changes.keys(),
         read,
-        patch(cx, update, changes, &target, "changed"),
+        apply_changes(cx, update, changes, &target, "changed"),
     )
     .await
 }
 
-/// Adds `changes` to `update` and runs it. Keys that are not fixed fields become attributes. `result_text` is the
-/// report's verb, such as "created".
-async fn patch(
+/// Adds `changes` to `update` and sends it to the brokers. Queue counts, `perm` and `order` have their own fields; all
+/// other keys become topic attributes. `result_text` is the outcome to print, such as "created".
+async fn apply_changes(
     cx: &Context,
     mut update: TopicUpdate<'_>,
     mut changes: Changes,
     target: &Target,
     result_text: &str,
 ) -> Outcome {
-    update.read_queues = changes.take("readQueueNums", within(0..=MAX_QUEUES))?;
-    update.write_queues = changes.take("writeQueueNums", within(0..=MAX_QUEUES))?;
-    update.perm = changes.take("perm", |text| {
+    update.read_queues = changes.take_field("readQueueNums", within(0..=MAX_QUEUES))?;
+    update.write_queues = changes.take_field("writeQueueNums", within(0..=MAX_QUEUES))?;
+    update.perm = changes.take_field("perm", |text| {
         permission(text).or_else(|_| choice(text, dialect::PERMISSIONS))
     })?;
-    update.order = changes.take("order", boolean)?;
+    update.order = changes.take_field("order", boolean)?;
     let update = TopicUpdate {
         caller: Caller::Verb,
         attributes: changes.attributes()?,
@@ -237,30 +240,33 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     let found = Kind::Topic.existing(cx, topic, &masters).await?;
     let masters_with_topic = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     let sizes = sizes_section(cx, topic, &found.sets).await;
-    let readers = groups_section(cx, topic, &masters_with_topic)
+    let groups = groups_section(cx, topic, &masters_with_topic)
         .await
         .unwrap_or_else(Report::failed);
-    let state = summary_line(topic, &found.sets, &sizes, &readers);
-    let sections = vec![("sets", sizes), ("groups", readers)];
+    let summary = summary_line(topic, &found.sets, &sizes, &groups);
+    let sections = vec![("sets", sizes), ("groups", groups)];
     let settings = settings::table(&found.sets);
     Ok(
-        describe_report(cx, json!({ "topic": topic }), state, settings, sections)
+        describe_report(cx, json!({ "topic": topic }), summary, settings, sections)
             .with_failures(found.failures),
     )
 }
 
-fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Report) -> String {
+fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, groups: &Report) -> String {
     let column = |table: &Report, name: &str| {
         let rows = table.json().as_array().into_iter().flatten();
         Vec::from_iter(rows.filter_map(|row| row[name].as_i64()))
     };
-    let any_set = |allows: fn(i32) -> bool| {
+    let any_set_allows = |allows: fn(i32) -> bool| {
         let perms = sets
             .iter()
             .filter_map(|set| set.values.get("perm").and_then(Value::as_i64));
         perms.map(|perm| perm as i32).any(allows)
     };
-    let access = match (any_set(perm::is_writable), any_set(perm::is_readable)) {
+    let access = match (
+        any_set_allows(perm::is_writable),
+        any_set_allows(perm::is_readable),
+    ) {
         (true, true) => "open",
         (false, true) => "read-only",
         (true, false) => "write-only",
@@ -268,7 +274,7 @@ fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Rep
     };
     let messages = text::count(column(sizes, "messages").iter().sum::<i64>(), "message");
     let queues = text::count(column(sizes, "queues").iter().sum::<i64>(), "queue");
-    let lag = column(readers, "lag").into_iter().max();
+    let lag = column(groups, "lag").into_iter().max();
     let lag = lag
         .map(|lag| format!(" The largest lag is {lag}."))
         .unwrap_or_default();
@@ -297,7 +303,7 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
     };
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
-    // A column with an empty heading appears only in JSON.
+    // A column is (text heading, JSON key, cell). With an empty heading it appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().with_failures(failures).columns(
         &rows,

@@ -1,5 +1,7 @@
-//! The verbs of `mqadmin user`, which manage users and their rights. Most wrap a RocketMQ command such as `createUser`,
-//! with the user as a positional argument and the only cluster as the default target.
+//! The subcommands (verbs) of `mqadmin user`, which manage users and their rights. Most wrap a RocketMQ-style command
+//! such as `createUser`,
+//! but take the user as a positional argument. If no target is given and there is only one cluster, they act on that
+//! cluster.
 
 use clap::Args;
 use serde_json::json;
@@ -75,19 +77,20 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
     users::create(cx, &args).await
 }
 
+/// Updates the user, and reports the old and new value of each setting given. A password is only reported as changed.
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
-    let given = [
+    let settings = [
         ("userType", &args.user_type),
         ("userStatus", &args.user_status),
     ];
-    let keys = Vec::from_iter(
-        given
+    let changed_keys = Vec::from_iter(
+        settings
             .iter()
             .filter(|(_, value)| value.is_some())
             .map(|(key, _)| (*key).to_owned()),
     );
-    let read = async |cx: &Context| {
+    let read_user_settings = async |cx: &Context| {
         let brokers = args.target.settings_sources(cx, Needs::Master).await?;
         let (users, _) = cx
             .fan_out(&brokers, |addr| cx.admin.user(addr, &args.username))
@@ -95,7 +98,13 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
         let users = users.into_iter().filter_map(|(_, user)| user);
         Ok(Vec::from_iter(users.map(|user| of_user(&user))))
     };
-    let report = with_value_diff(cx, &keys, read, users::update(cx, &args)).await?;
+    let report = with_value_diff(
+        cx,
+        &changed_keys,
+        read_user_settings,
+        users::update(cx, &args),
+    )
+    .await?;
     Ok(report.lines(
         args.password
             .is_some()

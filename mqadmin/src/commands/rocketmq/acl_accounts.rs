@@ -138,7 +138,10 @@ fn describe(account: &PlainAccessConfig) -> String {
 
 /// Returns the addresses of the brokers to change, and a warning for each broker that will miss the change. Accounts
 /// are not replicated, so a slave that misses a change brings the old rules back when it is elected master.
-async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<String>), Failure> {
+async fn brokers_to_change(
+    cx: &Context,
+    target: &Target,
+) -> Result<(Vec<String>, Vec<String>), Failure> {
     let brokers = target.members(cx).await?;
     if target.broker.is_some() {
         return Ok((brokers, Vec::new()));
@@ -148,17 +151,18 @@ async fn recipients(cx: &Context, target: &Target) -> Result<(Vec<String>, Vec<S
             "{member} was not reached and keeps its old rules: repeat the command when it is back"
         )
     };
-    let mut absent: Vec<String> = match absent_members(cx, target.cluster.as_deref()).await {
+    let mut warnings: Vec<String> = match absent_members(cx, target.cluster.as_deref()).await {
         Ok(members) => members.into_iter().map(not_reached).collect(),
         Err(failure) => vec![format!(
             "cannot tell whether every member was reached: {}",
             failure.describe()
         )],
     };
-    // A broker that registers between the two queries above is in neither answer.
+    // A broker that registered between the two queries above is listed neither as present nor as absent. Query again to
+    // warn about it too.
     let late = target.members(cx).await?.into_iter();
-    absent.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
-    Ok((brokers, absent))
+    warnings.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
+    Ok((brokers, warnings))
 }
 
 /// Applies `change` to every targeted broker. `line_prefix` begins the line that is printed for each.
@@ -169,7 +173,7 @@ async fn change_rules(
     json: Value,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
-    let (brokers, absent) = recipients(cx, target).await?;
+    let (brokers, warnings) = brokers_to_change(cx, target).await?;
     let (answers, failures) = cx.fan_out(&brokers, |addr| change(addr)).await?;
     let addrs = Vec::from_iter(answers.iter().map(|(addr, ())| *addr));
     Ok(Report::new(json)
@@ -180,7 +184,7 @@ async fn change_rules(
                 .map(|addr| format!("{line_prefix} {addr} success.")),
         )
         .with_failures(failures)
-        .with_failures(absent))
+        .with_failures(warnings))
 }
 
 async fn update(cx: &Context, args: &UpdateAclConfigArgs) -> Outcome {
@@ -215,13 +219,14 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
+    // The table's rows: (a broker's answer, ACL file, that file's version).
     let mut versions = Vec::new();
     for (_, acl) in &answers {
         let files = acl.files.0.iter();
-        let before = versions.len();
+        let rows_before = versions.len();
         versions.extend(files.map(|(file, version)| (acl, file.as_str(), version)));
         // A broker that reports no versions per file gets one row with its overall version.
-        if versions.len() == before {
+        if versions.len() == rows_before {
             versions.push((acl, "", &acl.version));
         }
     }

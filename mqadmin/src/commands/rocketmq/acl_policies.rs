@@ -9,7 +9,7 @@ use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 use super::user_copies::{Direction, copy_acls};
 use super::users::{change_everywhere, check_exists};
 use crate::commands::minimq::broker_internals::flatten_answers;
-use crate::commands::shared::replaced_acl_entries::replaced_entries;
+use crate::commands::shared::replaced_acl_entries::replacement_warnings;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
@@ -163,6 +163,7 @@ struct AclCheckArgs {
     source_ip: Option<String>,
 }
 
+/// Implements both `createAcl` and `updateAcl`. `operation` names the command in the report.
 async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outcome {
     let mut entry = PolicyEntryInfo::default();
     entry.actions = args.actions.0.clone();
@@ -177,15 +178,16 @@ async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outco
     let mut acl = AclInfo::default();
     acl.subject = args.subject.clone();
     acl.policies.push(policy);
-    // A new entry replaces the existing one for its resource. Read those first, to warn about them.
+    // A new entry replaces the existing one for its resource. Read the existing entries first, to warn about those that
+    // will be replaced.
     let brokers = args.target.settings_sources(cx, Needs::AnyMember).await?;
     let mut warnings = BTreeSet::new();
-    for before in cx
+    for existing in cx
         .map_concurrently(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
         .await
     {
-        let before = before.map(Vec::from_iter);
-        warnings.extend(replaced_entries(before, std::slice::from_ref(&acl)));
+        let existing = existing.map(Vec::from_iter);
+        warnings.extend(replacement_warnings(existing, std::slice::from_ref(&acl)));
     }
     let report = change_everywhere(cx, &args.target, operation, async |addr| {
         cx.admin.update_acl(addr, &acl).await
@@ -234,7 +236,7 @@ pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
-    Ok(table(&flatten_answers(answers, Option::into_iter)).with_failures(failures))
+    Ok(acl_table(&flatten_answers(answers, Option::into_iter)).with_failures(failures))
 }
 
 async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
@@ -245,7 +247,7 @@ async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
                 .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(answers, Vec::into_iter)).with_failures(failures))
+    Ok(acl_table(&flatten_answers(answers, Vec::into_iter)).with_failures(failures))
 }
 
 struct Row<'a> {
@@ -255,7 +257,7 @@ struct Row<'a> {
     entry: &'a PolicyEntryInfo,
 }
 
-fn table(acls: &[(&str, AclInfo)]) -> Report {
+fn acl_table(acls: &[(&str, AclInfo)]) -> Report {
     let mut rows = Vec::new();
     for (addr, acl) in acls {
         for policy in &acl.policies {

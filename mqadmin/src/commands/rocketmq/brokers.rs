@@ -1,5 +1,8 @@
 //! The commands that list brokers, show their runtime stats, read and change their settings, and switch their write
 //! permission. A "set" is a broker set: a master and its slaves, which are its members.
+//!
+//! Output has two styles: one for people at a terminal, and one that matches RocketMQ's `mqadmin`, for scripts. A table
+//! column is `(text heading, JSON field name, cell function)`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,14 +142,15 @@ fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
     formatted_cell(rate, format!("{rate:.2}({size},{wait}ms)"))
 }
 
-/// The number of messages between two readings of a counter.
+/// The number of messages stored (`kind` is `Put`) or read (`Get`) between two times. `from` and `to` are suffixes of
+/// the broker's statistics keys, as in `msgPutTotalTodayMorning`.
 fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     let at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
     plain_cell(at(to) - at(from))
 }
 
-/// The table of brokers. In terminal output the dispatch lag is omitted, so that the only lag shown is the replication
-/// lag.
+/// The table of brokers. Terminal output omits `dispatchBehindBytes` (how far the consume queues trail the commit log),
+/// so that the only lag shown is the replication lag.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     if !dialect::is_plain_mode() {
         return Report::default().columns(members, BROKER_COLUMNS);
@@ -187,9 +191,9 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     let rows = states_of(cx, addresses).await;
     let failures = rows.iter().filter_map(unreachable_line);
     // The text shows either rates or totals. JSON always has both: an empty heading hides a column only from the text.
-    let more = args.more_stats;
-    let rates = |heading: &'static str| if more { "" } else { heading };
-    let totals = |heading: &'static str| if more { heading } else { "" };
+    let shows_totals = args.more_stats;
+    let rate_heading = |heading: &'static str| if shows_totals { "" } else { heading };
+    let total_heading = |heading: &'static str| if shows_totals { heading } else { "" };
     let columns: &[Column<BrokerState>] = &[
         ("#Cluster Name", "cluster", |state| {
             plain_cell(&*state.address.cluster)
@@ -198,11 +202,13 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             plain_cell(&*state.address.broker_name).colour_row_if(state.stats.is_err(), Colour::Red)
         }),
         ("", "reached", |state| plain_cell(state.stats.is_ok())),
-        (rates("#BID"), "id", |state| plain_cell(state.address.id)),
-        (rates("#Addr"), "addr", |state| {
+        (rate_heading("#BID"), "id", |state| {
+            plain_cell(state.address.id)
+        }),
+        (rate_heading("#Addr"), "addr", |state| {
             plain_cell(&*state.address.addr)
         }),
-        (rates("#Version"), "version", |state| {
+        (rate_heading("#Version"), "version", |state| {
             let full_version = state.stats.as_ref().map(version).unwrap_or_default();
             formatted_cell(
                 state.stat("brokerVersionDesc").unwrap_or_default(),
@@ -212,37 +218,37 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
         ("", "minimqVersion", |state| {
             plain_cell(state.stat(MINIMQ_VERSION))
         }),
-        (rates("#InTPS(LOAD)"), "inTps", |state| {
+        (rate_heading("#InTPS(LOAD)"), "inTps", |state| {
             rate_cell(state, "putTps", "send")
         }),
-        (rates("#OutTPS(LOAD)"), "outTps", |state| {
+        (rate_heading("#OutTPS(LOAD)"), "outTps", |state| {
             rate_cell(state, "getTransferedTps", "pull")
         }),
-        (rates("#PCWait(ms)"), "", |state| {
+        (rate_heading("#PCWait(ms)"), "", |state| {
             plain_cell(state.number("pageCacheLockTimeMills"))
         }),
-        (rates("#Hour"), "", |state| {
+        (rate_heading("#Hour"), "", |state| {
             let hours = match state.number("earliestMessageTimeStamp") {
                 ..=0 => 0.0,
                 earliest => (text::now_ms() - earliest) as f64 / 3_600_000.0,
             };
             plain_cell(format!("{hours:.2}"))
         }),
-        (rates("#SPACE"), "diskRatio", |state| {
+        (rate_heading("#SPACE"), "diskRatio", |state| {
             let ratio = state.stat("commitLogDiskRatio");
             let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
             formatted_cell(ratio, format!("{ratio:.4}"))
         }),
-        (totals("#InTotalYest"), "inYesterday", |state| {
+        (total_heading("#InTotalYest"), "inYesterday", |state| {
             total_cell(state, "Put", "YesterdayMorning", "TodayMorning")
         }),
-        (totals("#OutTotalYest"), "outYesterday", |state| {
+        (total_heading("#OutTotalYest"), "outYesterday", |state| {
             total_cell(state, "Get", "YesterdayMorning", "TodayMorning")
         }),
-        (totals("#InTotalToday"), "inToday", |state| {
+        (total_heading("#InTotalToday"), "inToday", |state| {
             total_cell(state, "Put", "TodayMorning", "TodayNow")
         }),
-        (totals("#OutTotalToday"), "outToday", |state| {
+        (total_heading("#OutTotalToday"), "outToday", |state| {
             total_cell(state, "Get", "TodayMorning", "TodayNow")
         }),
     ];
@@ -355,7 +361,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
-    // Slaves get a new retention time too, or a failover would undo the change.
+    // `members` is where the slaves to update are looked up. Slaves also get a new retention time, or a failover would
+    // undo the change. A broker given by its address is changed alone.
     let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {

@@ -1,6 +1,7 @@
 //! Support for groups that receive and acknowledge single messages (RocketMQ's POP mode) instead of pulling.
-//! `setConsumeMode` switches RocketMQ's Java consumers between the two modes, and `COLUMNS` shows a queue's waiting and
-//! in-flight messages.
+//! `setConsumeMode` switches RocketMQ's own ("stock") Java consumers between the two modes. With
+//! `--popShareQueueNum N`, each consumer also receives from the queues assigned to N other consumers; 0 or -1 means
+//! from all queues.
 
 use std::str::FromStr;
 
@@ -71,19 +72,21 @@ pub(crate) async fn set_mode_at(
     target: &Target,
 ) -> Outcome {
     let (topic, group, mode) = (&args.topic, &args.group, args.mode);
-    let shared = args.pop_share_queue_num;
+    let share_count = args.pop_share_queue_num;
+    // `--popShareQueueNum` is refused without `--mode POP`.
     refuse_without(
-        mode == Mode::Pull && shared != 0,
+        mode == Mode::Pull && share_count != 0,
         "--popShareQueueNum",
         "--mode POP",
     )?;
+    // `set_consume_mode` takes the share count for POP, and `None` for pull.
     let (mode, share) = match mode {
-        Mode::Pop => ("POP", Some(shared.max(0))),
+        Mode::Pop => ("POP", Some(share_count.max(0))),
         Mode::Pull => ("PULL", None),
     };
     let send = async |addr: &str| cx.admin.set_consume_mode(addr, group, topic, share).await;
     let Applied {
-        brokers: done,
+        brokers: changed_brokers,
         failures,
     } = change_setting(
         cx,
@@ -93,12 +96,14 @@ pub(crate) async fn set_mode_at(
         send,
     )
     .await?;
-    Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
-        .lines(done.iter().map(|addr| dialect::success_message("set consume mode", addr)))
+    Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": changed_brokers }))
+        .lines(changed_brokers.iter().map(|addr| dialect::success_message("set consume mode", addr)))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
         .with_failures(failures))
 }
 
+/// The table of a POP group's waiting and in-flight messages per queue, which other commands print. Each column is
+/// `(heading, JSON field, cell)`.
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
     ("#Topic", "topic", |received| {
         plain_cell(&*received.queue.topic)

@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Remove a broker that is gone from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",
         confirmation: Some("removes a broker from its set"),
-        run: &Run::of(remove),
+        run: &Run::of(remove_member),
     },
 ];
 
@@ -74,7 +74,7 @@ struct CleanBrokerMetadataArgs {
     clean_living_broker: bool,
 }
 
-async fn remove(cx: &Context, args: &CleanBrokerMetadataArgs) -> Outcome {
+async fn remove_member(cx: &Context, args: &CleanBrokerMetadataArgs) -> Outcome {
     let (name, id) = (&args.broker, args.broker_id);
     if args.clean_living_broker {
         return Err(Failure::Usage(
@@ -97,7 +97,8 @@ fn parse_broker_id(text: &str) -> Result<i64, String> {
         .map_err(|_| format!("-b: expected one brokerId, not `{text}`"))
 }
 
-/// Names of sets are unique among clusters, so `-c` only guards against a mix-up.
+/// Checks that the set is in `cluster`, if one is given. Set names are unique across clusters, so this only guards
+/// against a mix-up.
 async fn check_cluster(cx: &Context, cluster: Option<&str>, set: &str) -> Result<(), Failure> {
     let Some(cluster) = cluster else {
         return Ok(());
@@ -157,8 +158,8 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
         Err(failure) if args.controllers.is_some() => return Err(failure),
         answer => answer.ok(),
     };
-    // If the name servers' leader knows the set, by its name or by a member's address, it holds the election. Without a
-    // member id, it chooses the slave.
+    // If the leading name server knows the set, by its name or by a member's address, that server elects the master. If
+    // only the set was named, it also chooses the slave.
     if let Some(leader) = leader {
         let sets = cx
             .admin
@@ -239,10 +240,10 @@ async fn wait_for_new_master(
         else {
             continue;
         };
-        let Ok(table) = cx.admin.broker_runtime(&addr).await else {
+        let Ok(runtime_stats) = cx.admin.broker_runtime(&addr).await else {
             continue;
         };
-        if table
+        if runtime_stats
             .get("brokerActive")
             .is_none_or(|active| active != "true")
         {
@@ -258,7 +259,7 @@ async fn wait_for_new_master(
         };
         let elected = ElectedMaster {
             broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
-            log_end: number(&table, "commitLogMaxOffset"),
+            log_end: number(&runtime_stats, "commitLogMaxOffset"),
             old_master: before.master_address.clone(),
             // An orderly handover is inferred: the old master was alive and in sync, and the election was not forced.
             handed_over: was_alive(before.master_broker_id) && !by_force,

@@ -1,4 +1,5 @@
-//! Exports topics, groups, settings and metrics of a cluster to JSON files.
+//! `mqadmin exportMetadata`, `exportConfigs` and `exportMetrics`: write the topics and groups, settings or metrics of a
+//! cluster to JSON files, in the formats of RocketMQ's `mqadmin`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -49,21 +50,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Write the settings of topics and consumer groups to a JSON file",
         example: "exportMetadata -c DefaultCluster -f ./export",
         confirmation: None,
-        run: &Run::of(metadata),
+        run: &Run::of(export_metadata),
     },
     CommandSpec {
         name: "exportConfigs",
         about: "Write the main settings of a cluster's masters to a JSON file",
         example: "exportConfigs -c DefaultCluster -f ./export",
         confirmation: None,
-        run: &Run::of(configs),
+        run: &Run::of(export_configs),
     },
     CommandSpec {
         name: "exportMetrics",
         about: "Write a cluster's rates, disk use and versions to a JSON file",
         example: "exportMetrics -c DefaultCluster -f ./export",
         confirmation: None,
-        run: &Run::of(metrics),
+        run: &Run::of(export_metrics),
     },
 ];
 
@@ -96,19 +97,19 @@ struct ExportClusterArgs {
     folder: String,
 }
 
-/// Writes the file atomically. `missing` has an error line for each broker that did not answer.
+/// Writes the file atomically. `broker_errors` has a line for each broker that did not answer.
 fn write_export(
     cx: &Context,
     folder: &str,
     file: &str,
     value: Value,
-    missing: Vec<String>,
+    broker_errors: Vec<String>,
 ) -> Outcome {
     let folder = Path::new(folder);
     let path: PathBuf = folder.join(file);
     let display_path = path.display();
     if cx.dry_run {
-        return Ok(Report::done(format!("would write {display_path}")).with_failures(missing));
+        return Ok(Report::done(format!("would write {display_path}")).with_failures(broker_errors));
     }
     std::fs::create_dir_all(folder).map_err(cannot("make", folder.display()))?;
     let mut text = serde_json::to_string_pretty(&value).unwrap_or_default();
@@ -121,7 +122,7 @@ fn write_export(
     Ok(
         Report::new(json!({ "file": path.to_string_lossy(), "content": value }))
             .line(line)
-            .with_failures(missing),
+            .with_failures(broker_errors),
     )
 }
 
@@ -149,10 +150,10 @@ async fn groups_at(cx: &Context, addr: &str) -> Result<BTreeMap<String, FullGrou
     Ok(groups)
 }
 
-async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
+async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     let (only_topics, only_groups) = (args.topic, args.subscription_group);
     let brokers = args.target.masters(cx).await?;
-    let (done, missing) = cx
+    let (answers, broker_errors) = cx
         .fan_out(&brokers, |addr| async move {
             let topics = match only_groups {
                 true => BTreeMap::new(),
@@ -168,7 +169,7 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     // Merge the masters' answers: add up the queue counts, and take the other settings from the first master.
     let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
     let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
-    for (_, (some_topics, some_groups)) in done {
+    for (_, (some_topics, some_groups)) in answers {
         for (name, topic) in some_topics {
             match topics.get_mut(&name) {
                 // A priority topic has one queue per priority at every broker, so its counts are not added up.
@@ -211,15 +212,15 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
             json!({ "exportTime": time, "topicConfigTable": topics, "subscriptionGroupTable": groups }),
         ),
     };
-    write_export(cx, &args.folder, file, value, missing)
+    write_export(cx, &args.folder, file, value, broker_errors)
 }
 
-async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+async fn export_configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let cluster = Some(args.cluster.as_str());
     let masters = cx.masters(cluster).await?;
     let mut slaves = cx.list_brokers(cluster).await?;
     slaves.retain(|member| member.id != 0);
-    let (configs, missing) = cx
+    let (configs, broker_errors) = cx
         .fan_out_to_brokers(&masters, |member| config(cx, &member.addr))
         .await;
     let mut brokers = Map::new();
@@ -235,14 +236,14 @@ async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
             "slaveBrokerSize": slaves.len(),
         },
     });
-    write_export(cx, &args.folder, "configs.json", value, missing)
+    write_export(cx, &args.folder, "configs.json", value, broker_errors)
 }
 
 /// Rates and daily message counts, keyed by their names in the exported file.
 #[derive(Default)]
 struct Totals {
     tps: BTreeMap<&'static str, f64>,
-    day: BTreeMap<&'static str, i64>,
+    daily_counts: BTreeMap<&'static str, i64>,
 }
 
 /// Returns one broker's metrics as JSON, and its contribution to the cluster's totals.
@@ -253,12 +254,12 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
     let config = config(cx, addr).await?;
     let groups = groups_at(cx, addr).await?;
     let topics = topics_at(cx, addr, false).await?;
-    let rate = |topic: &'static str| async move {
+    let put_stats = |topic: &'static str| async move {
         // If nothing was sent to a topic, it has no statistics.
         admin.broker_stats(addr, "TOPIC_PUT_NUMS", topic).await.ok()
     };
-    let transaction_stats = rate("RMQ_SYS_TRANS_HALF_TOPIC").await;
-    let delay_stats = rate("SCHEDULE_TOPIC_XXXX").await;
+    let transaction_stats = put_stats("RMQ_SYS_TRANS_HALF_TOPIC").await;
+    let delay_stats = put_stats("SCHEDULE_TOPIC_XXXX").await;
     let names: Vec<&String> = groups.keys().collect();
     let members = cx
         .map_concurrently(&names, |group| {
@@ -277,6 +278,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
             )
         })
         .collect();
+    // The "morning" counters are the cumulative totals at the start of today and of yesterday.
     let count_yesterday = |kind: &str| {
         number(&runtime, &format!("msg{kind}TotalTodayMorning"))
             - number(&runtime, &format!("msg{kind}TotalYesterdayMorning"))
@@ -307,6 +309,7 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
     ]);
     let value = json!({
         "runtimeEnv": {
+            // In RocketMQ this setting defaults to the number of processors.
             "cpuNum": config.get("clientCallbackExecutorThreads"),
             "totalMemKBytes": runtime.get("totalMemKBytes"),
         },
@@ -327,12 +330,18 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
             "clientInfo": clients,
         },
     });
-    Ok((value, Totals { tps, day: days }))
+    Ok((
+        value,
+        Totals {
+            tps,
+            daily_counts: days,
+        },
+    ))
 }
 
-async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
+async fn export_metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let masters = cx.masters(Some(args.cluster.as_str())).await?;
-    let (answers, missing) = cx
+    let (answers, broker_errors) = cx
         .fan_out_to_brokers(&masters, |member| metrics_of(cx, member))
         .await;
     let (mut report, mut totals) = (Map::new(), Totals::default());
@@ -340,16 +349,16 @@ async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
         for (key, value) in broker_totals.tps {
             *totals.tps.entry(total_name(key)).or_default() += value;
         }
-        for (key, value) in broker_totals.day {
-            *totals.day.entry(key).or_default() += value;
+        for (key, value) in broker_totals.daily_counts {
+            *totals.daily_counts.entry(key).or_default() += value;
         }
         report.insert(member.broker_name.clone(), value);
     }
     let value = json!({
         "evaluateReport": report,
-        "totalData": { "totalTps": totals.tps, "totalOneDayNum": totals.day },
+        "totalData": { "totalTps": totals.tps, "totalOneDayNum": totals.daily_counts },
     });
-    write_export(cx, &args.folder, "metrics.json", value, missing)
+    write_export(cx, &args.folder, "metrics.json", value, broker_errors)
 }
 
 fn total_name(key: &str) -> &'static str {

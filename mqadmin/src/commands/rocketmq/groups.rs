@@ -1,4 +1,5 @@
-//! The RocketMQ commands that create, change, delete and show the settings of a consumer group.
+//! The `mqadmin` commands, named as in RocketMQ, that create, change, delete and show the settings of a consumer group
+//! (a "subscription group" in RocketMQ's terms).
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -69,6 +70,7 @@ struct GetConsumerConfigArgs {
     group: String,
 }
 
+/// Formats a group's settings as RocketMQ's `mqadmin` prints them, followed by any further settings (`extras`).
 fn describe(group: &FullGroup) -> String {
     let extras = json_of(&group.extras);
     let extras = extras.as_object().into_iter().flatten();
@@ -94,38 +96,38 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
         name: &args.group,
         ..args.update.clone()
     };
-    let done = update.run(cx, &args.target).await?;
-    let lines = done
+    let outcome = update.run(cx, &args.target).await?;
+    let lines = outcome
         .brokers
         .iter()
         .map(|addr| format!("create subscription group to {addr} success."));
     Ok(
-        Report::new(json!({ "group": args.group, "brokers": done.brokers }))
+        Report::new(json!({ "group": args.group, "brokers": outcome.brokers }))
             .lines(lines)
-            .lines(done.last.as_ref().map(describe))
-            .with_failures(done.failures),
+            .lines(outcome.last.as_ref().map(describe))
+            .with_failures(outcome.failures),
     )
 }
 
 async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
     let group = &args.group;
-    let done = delete_group(cx, &args.target, group, args.remove_offset).await?;
+    let outcome = delete_group(cx, &args.target, group, args.remove_offset).await?;
     let in_cluster = args
         .target
         .cluster
         .as_ref()
         .map(|cluster| format!(" in cluster [{cluster}]"))
         .unwrap_or_default();
-    let lines = done.brokers.iter().map(|addr| {
+    let lines = outcome.brokers.iter().map(|addr| {
         format!("delete subscription group [{group}] from broker [{addr}]{in_cluster} success.")
     });
-    let topics = Vec::from_iter(done.topics.iter().map(|deleted| &deleted.topic));
+    let topics = Vec::from_iter(outcome.topics.iter().map(|deleted| &deleted.topic));
     Ok(
-        Report::new(json!({ "group": group, "brokers": done.brokers, "topics": topics }))
+        Report::new(json!({ "group": group, "brokers": outcome.brokers, "topics": topics }))
             .lines(lines)
-            .lines(done.topics.iter().flat_map(deletion_lines))
-            .with_warnings(done.warning)
-            .with_failures(done.failures),
+            .lines(outcome.topics.iter().flat_map(deletion_lines))
+            .with_warnings(outcome.warning)
+            .with_failures(outcome.failures),
     )
 }
 
@@ -139,9 +141,9 @@ async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     for (master, found) in answers {
         let Some(found) = found else { continue };
         let value = json_of(&found);
-        let rule = "=".repeat(29);
+        let separator = "=".repeat(29);
         report = report.line(format!(
-            "{rule}{}:{}{rule}",
+            "{separator}{}:{}{separator}",
             master.cluster, master.broker_name
         ));
         for (key, value) in value.as_object().into_iter().flatten() {

@@ -102,6 +102,8 @@ async fn connections_of(
     broker: Option<&str>,
     group: &str,
 ) -> Result<FullConsumerConnection, Failure> {
+    // A group's brokers are found through its retry topic. If one that may have the topic is down, mark the result as
+    // incomplete.
     if broker.is_none() {
         cx.expect_sets_of(&name::retry_topic(group)).await?;
     }
@@ -111,15 +113,24 @@ async fn connections_of(
 async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
     let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
-    let members: Vec<_> = members.map(|c| (c, found.extras.of(c))).collect();
+    // Pair each connection with the version of its client library.
+    let members: Vec<_> = members
+        .map(|connection| (connection, found.extras.of(connection)))
+        .collect();
     let or_empty = |value: Option<String>| value.unwrap_or_default();
     Ok(Report::new(json_of(&found))
         .text_columns(
             &members,
             &[
-                ("#ClientId", |(c, _)| plain_cell(&*c.client_id)),
-                ("#ClientAddr", |(c, _)| plain_cell(&*c.client_addr)),
-                ("#Language", |(c, _)| plain_cell(language(c))),
+                ("#ClientId", |(connection, _)| {
+                    plain_cell(&*connection.client_id)
+                }),
+                ("#ClientAddr", |(connection, _)| {
+                    plain_cell(&*connection.client_addr)
+                }),
+                ("#Language", |(connection, _)| {
+                    plain_cell(language(connection))
+                }),
                 ("#Version", |(_, version)| plain_cell(&**version)),
             ],
         )
@@ -150,16 +161,21 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
 async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
     let found = cx.admin.full_producer_connections(group, topic).await?;
-    let lines = found.connection_set.iter().enumerate().map(|(index, c)| {
-        format!(
-            "{:04}  {:<32}  {:<22}  {:<8}  {}",
-            index + 1,
-            c.client_id,
-            c.client_addr,
-            language(c),
-            found.extras.of(c)
-        )
-    });
+    // The last column is the version of the client's library.
+    let lines = found
+        .connection_set
+        .iter()
+        .enumerate()
+        .map(|(index, connection)| {
+            format!(
+                "{:04}  {:<32}  {:<22}  {:<8}  {}",
+                index + 1,
+                connection.client_id,
+                connection.client_addr,
+                language(connection),
+                found.extras.of(connection)
+            )
+        });
     Ok(Report::new(json_of(&found)).lines(lines))
 }
 
@@ -221,7 +237,7 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
     if let (true, Some(error)) = (infos.is_empty(), failed) {
         return Err(error.into());
     }
-    let problems = problems(&infos);
+    let problems = find_problems(&infos);
     let clients: Vec<_> = infos
         .iter()
         .map(|(id, info)| json!({ "clientId": id, "info": json_of(info) }))
@@ -261,7 +277,7 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
 
 /// Finds problems among the members that answered: different subscriptions, queues with two owners, and queues
 /// without progress.
-fn problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
+fn find_problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
     let mut problems = Vec::new();
     let subscriptions = |info: &ConsumerRunningInfo| -> BTreeMap<String, String> {
         let all = info.subscription_set.iter();
@@ -289,15 +305,17 @@ fn problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
             if is_clustering && !state.dropped {
                 owners.entry(queue).or_default().push(id);
             }
-            let since = now - state.last_consume_timestamp;
-            if state.cached_msg_count > 0 && since > BLOCKED_MS {
+            let ms_since_consume = now - state.last_consume_timestamp;
+            if state.cached_msg_count > 0 && ms_since_consume > BLOCKED_MS {
                 problems.push(format!(
-                    "{id} {queue} can't consume for a while, maybe blocked, {since}ms"
+                    "{id} {queue} can't consume for a while, maybe blocked, {ms_since_consume}ms"
                 ));
             }
-            let since = now - state.last_lock_timestamp;
-            if ordered && !state.locked && since > BLOCKED_MS {
-                problems.push(format!("{id} {queue} can't lock for a while, {since}ms"));
+            let ms_since_lock = now - state.last_lock_timestamp;
+            if ordered && !state.locked && ms_since_lock > BLOCKED_MS {
+                problems.push(format!(
+                    "{id} {queue} can't lock for a while, {ms_since_lock}ms"
+                ));
             }
             if ordered && state.try_unlock_times > 0 {
                 problems.push(format!(
@@ -372,17 +390,17 @@ fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
             &info.status_table,
             &[
                 ("#Topic", |(topic, _)| plain_cell(&***topic)),
-                ("#Pull RT", |(_, speed)| two_decimals(speed.pull_rt)),
-                ("#Pull TPS", |(_, speed)| two_decimals(speed.pull_tps)),
-                ("#Consume RT", |(_, speed)| two_decimals(speed.consume_rt)),
-                ("#ConsumeOK TPS", |(_, speed)| {
-                    two_decimals(speed.consume_ok_tps)
+                ("#Pull RT", |(_, stats)| two_decimals(stats.pull_rt)),
+                ("#Pull TPS", |(_, stats)| two_decimals(stats.pull_tps)),
+                ("#Consume RT", |(_, stats)| two_decimals(stats.consume_rt)),
+                ("#ConsumeOK TPS", |(_, stats)| {
+                    two_decimals(stats.consume_ok_tps)
                 }),
-                ("#ConsumeFailed TPS", |(_, speed)| {
-                    two_decimals(speed.consume_failed_tps)
+                ("#ConsumeFailed TPS", |(_, stats)| {
+                    two_decimals(stats.consume_failed_tps)
                 }),
-                ("#ConsumeFailedMsgsInHour", |(_, speed)| {
-                    plain_cell(speed.consume_failed_msgs)
+                ("#ConsumeFailedMsgsInHour", |(_, stats)| {
+                    plain_cell(stats.consume_failed_msgs)
                 }),
             ],
         );

@@ -218,7 +218,7 @@ fn state_name(state: TrackState, failed: Option<FailureOutcome>) -> &'static str
     }
 }
 
-/// Refuses the options that show a body, for a command that passes the message on instead.
+/// Refuses the options that show a body, for a command that resends the message or has a consumer process it.
 fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
         return Err(Failure::Usage(
@@ -239,6 +239,7 @@ fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery)
         body_text = format!("{} written to {path}", text::count(body.len(), "byte"));
     }
     if display.pretty {
+        // The first view is the one that suits the body best.
         let pretty = View::all_for(body)[0].show(body);
         return Ok(describe(report, message, body_text).paragraph(&pretty));
     }
@@ -258,18 +259,18 @@ pub(crate) struct Track {
 }
 
 /// The groups of a message's topic could not be listed.
-pub(crate) struct UnknownTracks(minimq_client::Error);
+pub(crate) struct TracksError(minimq_client::Error);
 
-impl fmt::Display for UnknownTracks {
+impl fmt::Display for TracksError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "what became of it is not known: {}", self.0)
     }
 }
 
 /// A track for each group of a message's topic.
-pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, UnknownTracks> {
+pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, TracksError> {
     let tracks = cx.admin.message_tracks(message).await;
-    let tracks = tracks.map_err(UnknownTracks)?;
+    let tracks = tracks.map_err(TracksError)?;
     let with_states = cx.map_concurrently(&tracks, async |track| Track {
         group: track.group.clone(),
         state: state_name(track.state, failure_outcome(cx, message, track).await),
@@ -279,7 +280,7 @@ pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track
 }
 
 /// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
-async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
+async fn report_with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
     if let Some(path) = &display.body_file {
         let [message] = messages else {
             return Err(Failure::Usage(format!(
@@ -324,8 +325,8 @@ async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery])
     Ok(report.with_json(json))
 }
 
-/// The member selected by `-g` and `-d`, which must be used together.
-fn member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
+/// The `(group, client id)` of the consumer selected by `-g` and `-d`, which must be used together.
+fn selected_member(recipient: &Recipient) -> Result<Option<(&str, &str)>, Failure> {
     match (recipient.group.as_deref(), recipient.client_id.as_deref()) {
         (Some(group), Some(client)) => Ok(Some((group, client))),
         (None, None) => Ok(None),
@@ -405,7 +406,7 @@ async fn find_by_any_id(
     args: &QueryMsgByIdArgs,
     id: &str,
 ) -> Result<Delivery, Failure> {
-    let error = match cx.admin.message_by_offset_id(id).await {
+    let offset_id_error = match cx.admin.message_by_offset_id(id).await {
         Ok(message) => return Ok(message),
         Err(error) => error,
     };
@@ -414,7 +415,9 @@ async fn find_by_any_id(
         Some(topic) => vec![topic.to_owned()],
         // Do not search all topics if the id has the wrong form, or if a broker has answered (the error has a response
         // code), which shows that the id was a broker's.
-        None if !may_be_producer_id || error.code().is_some() => return Err(error.into()),
+        None if !may_be_producer_id || offset_id_error.code().is_some() => {
+            return Err(offset_id_error.into());
+        }
         None => cx.admin.topics().await?,
     };
     if topics.len() > MAX_SEARCHED_TOPICS {
@@ -434,8 +437,8 @@ async fn find_by_any_id(
             message.stored_ms(),
         )
     });
-    // Report only an unreadable archive. Other failures are expected here, such as a topic that the account may not
-    // read.
+    // If nothing was found and a broker could not read its archive (tiered storage), the message may be there, so
+    // report that. Other failures are expected when searching many topics, such as one that the account may not read.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -444,7 +447,7 @@ async fn find_by_any_id(
         return Err(outage.into());
     }
     first.ok_or_else(|| match id.parse::<OffsetId>() {
-        Ok(_) => error.into(),
+        Ok(_) => offset_id_error.into(),
         Err(_) => Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): no message has the id {id}"
         )),
@@ -487,7 +490,7 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
             "--unitName has no effect here: give the unit's name servers with -n".to_owned(),
         ));
     }
-    let member = member(&args.recipient)?;
+    let member = selected_member(&args.recipient)?;
     if args.send_message && member.is_some() {
         return Err(Failure::Usage(
             "--sendMessage has no effect with --consumerGroup: give only one of them".to_owned(),
@@ -500,10 +503,10 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
         found.push(message);
     }
     if !args.send_message && member.is_none() {
-        return with_tracks(cx, &args.display, &found).await;
+        return report_with_tracks(cx, &args.display, &found).await;
     }
     refuse_display_options(&args.display)?;
-    let mut last = Report::default();
+    let mut final_report = Report::default();
     for message in &found {
         let report = match member {
             Some(member) => {
@@ -513,27 +516,29 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
         };
         if found.len() > 1 {
             cx.show(&report)?;
-            last = Report::already_printed();
+            final_report = Report::already_printed();
         } else {
-            last = report;
+            final_report = report;
         }
     }
-    Ok(last)
+    Ok(final_report)
 }
 
-/// Finds the messages with a key (a producer's id if `unique`), oldest first. Also returns an error line for each
-/// broker that failed.
+/// Finds the messages with a key, or with a producer's id if `is_unique_key`, oldest first. Also returns an error line
+/// for each broker that failed.
 async fn look_up(
     cx: &Context,
     cluster: Option<&str>,
     lookup: MessageLookup<'_>,
-    unique: bool,
+    is_unique_key: bool,
 ) -> Result<(Vec<Delivery>, Vec<String>), Failure> {
     let addrs = Target::of_cluster(cluster)
         .serving(cx, lookup.topic)
         .await?;
     let (answers, failures) = cx
-        .fan_out(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
+        .fan_out(&addrs, |addr| {
+            cx.admin.query_at(addr, lookup, is_unique_key)
+        })
         .await?;
     let mut found: Vec<Delivery> = answers.into_iter().flat_map(|(_, found)| found).collect();
     found.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));
@@ -585,18 +590,19 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
 async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome {
     let (topic, id) = (&args.topic, &args.id);
     let range = args.period.checked()?;
-    let is_narrowed = args.cluster.is_some() || range != TimeRange::default();
-    let member = member(&args.recipient)?;
+    let has_cluster_or_period = args.cluster.is_some() || range != TimeRange::default();
+    let member = selected_member(&args.recipient)?;
     if member.is_some() {
         refuse_display_options(&args.display)?;
     }
-    // Without a cluster or period to check, the id can be passed on without looking the message up here.
+    // Without a cluster or period to check, have the consumer process the message by its id, without looking it up
+    // here.
     if let Some(member) = member
-        && !is_narrowed
+        && !has_cluster_or_period
     {
         return consume_directly(cx, member, topic, id).await;
     }
-    let (mut found, failures) = if args.show_all || is_narrowed {
+    let (mut found, failures) = if args.show_all || has_cluster_or_period {
         let lookup = MessageLookup {
             topic,
             key: id,
@@ -620,7 +626,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     if !args.show_all {
         found.truncate(1);
     }
-    Ok(with_tracks(cx, &args.display, &found)
+    Ok(report_with_tracks(cx, &args.display, &found)
         .await?
         .with_failures(failures))
 }
@@ -645,5 +651,5 @@ async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {
                 "{queue} has no message at {offset}: it begins at {from} and ends before {to}{why}"
             ))
         })?;
-    with_tracks(cx, &args.display, &[message]).await
+    report_with_tracks(cx, &args.display, &[message]).await
 }

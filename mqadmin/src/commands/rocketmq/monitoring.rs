@@ -40,10 +40,10 @@ struct StartMonitoringArgs {
     behind: i64,
 }
 
-/// The problems of a group, each as its kind and a description.
+/// The problems of a group, each as (kind, description). `group.diff` is its lag in messages.
 fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
-    let waiting = text::count_as(group.diff, "message waits", "messages wait");
+    let lag_text = text::count_as(group.diff, "message waits", "messages wait");
     if group.diff >= lag_threshold {
         found.push((
             "behind",
@@ -58,7 +58,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
         found.push((
             "no consumer",
             format!(
-                "group {} has no member connected and {waiting}",
+                "group {} has no member connected and {lag_text}",
                 group.group
             ),
         ));
@@ -67,7 +67,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
         found.push((
             "standing still",
             format!(
-                "group {} has {} connected, {waiting} and none is consumed",
+                "group {} has {} connected, {lag_text} and none is consumed",
                 group.group,
                 text::count(group.clients.len(), "member")
             ),
@@ -80,6 +80,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
 async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     let masters = cx.masters(None).await?;
     let (groups, mut failures) = all_groups(cx).await?;
+    // (group, kind, description) of each problem.
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
         let problems = problems_of(group, lag_threshold);
@@ -89,12 +90,15 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
                 .map(|(kind, text)| (group.group.clone(), kind, text)),
         );
     }
-    let mixed = cx
+    let subscription_mismatches = cx
         .map_concurrently(&masters, |master| {
             cx.admin.mixed_subscriptions(&master.addr)
         })
         .await;
-    for answer in mixed.into_iter().filter_map(Result::<_, Error>::ok) {
+    for answer in subscription_mismatches
+        .into_iter()
+        .filter_map(Result::<_, Error>::ok)
+    {
         for (group, members) in answer.groups {
             let ids: Vec<String> = members.into_iter().map(|member| member.client_id).collect();
             let text = format!(
@@ -132,22 +136,24 @@ async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
     let lag_threshold = args.behind;
     let interval = Duration::from_secs(args.interval);
     let times = args.times;
-    // The first round must succeed. Later ones may fail while servers cannot be reached.
-    let mut incomplete = u64::from(!run_round(cx, lag_threshold).await?);
+    // An error in the first round ends the command. A later error only makes its round count as incomplete, so that
+    // monitoring survives an outage.
+    let mut incomplete_rounds = u64::from(!run_round(cx, lag_threshold).await?);
     let mut rounds_done = 1;
     while times.is_none_or(|times| rounds_done < times) {
         tokio::time::sleep(interval).await;
         match run_round(cx, lag_threshold).await {
+            // Standard output was closed.
             Err(gone @ Failure::ReaderGone) => return Err(gone),
             Err(failure) => {
                 warn(&format!("mqadmin startMonitoring: {}", failure.describe()));
-                incomplete += 1;
+                incomplete_rounds += 1;
             }
-            Ok(is_complete) => incomplete += u64::from(!is_complete),
+            Ok(is_complete) => incomplete_rounds += u64::from(!is_complete),
         }
         rounds_done += 1;
     }
-    Ok(after_rounds(incomplete))
+    Ok(after_rounds(incomplete_rounds))
 }
 
 #[cfg(test)]

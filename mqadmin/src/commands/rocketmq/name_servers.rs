@@ -89,11 +89,11 @@ async fn delete(cx: &Context, args: &DeleteKvConfigArgs) -> Outcome {
     let namespace = &args.namespace;
     let key = &args.key;
     let is_unknown = matches!(cx.admin.get_kv(namespace, key).await, Ok(None));
-    let unknown = is_unknown.then(|| {
+    let warning = is_unknown.then(|| {
         format!("namespace {namespace} had no key {key}; `mqadmin kvList` shows its keys")
     });
     cx.admin.delete_kv(namespace, key).await?;
-    Ok(Report::done("delete kv config from namespace success.").with_warnings(unknown))
+    Ok(Report::done("delete kv config from namespace success.").with_warnings(warning))
 }
 
 async fn get_config(cx: &Context) -> Outcome {
@@ -111,28 +111,29 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
     let (answers, failures) = cx
         .fan_out(&servers, |server| async {
             // The name server accepts unknown keys without an error, so check the key first.
-            let known =
+            let has_key =
                 parse_properties(&cx.admin.name_server_config(server).await?).contains_key(key);
-            if known {
+            if has_key {
                 cx.admin
                     .update_name_server_config(server, &settings)
                     .await?;
             }
-            Ok(known)
+            Ok(has_key)
         })
         .await?;
-    let (done, unknown): (Vec<_>, Vec<_>) = answers.into_iter().partition(|(_, known)| *known);
-    if done.is_empty() {
+    let (updated, without_key): (Vec<_>, Vec<_>) =
+        answers.into_iter().partition(|(_, has_key)| *has_key);
+    if updated.is_empty() {
         return Err(Failure::NotFound(format!(
             "the name servers have no key {key}; `mqadmin getNamesrvConfig` shows those they have"
         )));
     }
     let failures = failures.into_iter().chain(
-        unknown
+        without_key
             .iter()
             .map(|(server, _)| format!("{server}: has no key {key}")),
     );
-    let servers: Vec<&str> = done.iter().map(|(server, _)| *server).collect();
+    let servers: Vec<&str> = updated.iter().map(|(server, _)| *server).collect();
     Ok(
         Report::new(json!({ "key": key, "value": value, "nameServers": servers }))
             .line(format!(

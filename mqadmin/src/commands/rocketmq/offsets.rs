@@ -1,5 +1,6 @@
-//! The commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or copy them
-//! from another group.
+//! The `mqadmin` commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or
+//! copy them from another group. Each table column is given as its heading, its JSON key, and a function that makes its
+//! cell.
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -107,6 +108,7 @@ struct CloneGroupOffsetArgs {
 
 async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
     let target = &args.target;
+    // `--queue` requires `--broker`, and `--offset` requires `--queue`.
     refuse_without(
         args.queue.is_some() && target.broker.is_none(),
         "--queue",
@@ -154,9 +156,9 @@ async fn reset_queue(
     } else {
         requested.min(from)
     };
-    let step = position.plan_move(from, to)?;
-    position.apply(cx, &step).await?;
-    Ok(offset_change_report(&position, &step))
+    let change = position.plan_move(from, to)?;
+    position.apply(cx, &change).await?;
+    Ok(offset_change_report(&position, &change))
 }
 
 async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
@@ -234,6 +236,7 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
             "-s and -d are both {from}, so a copy has no effect"
         )));
     }
+    // If a broker that may have the topic is down, the command reports its result as incomplete.
     cx.expect_sets_of(topic).await?;
     // Called only to fail if the source group is unknown.
     cx.admin.brokers_of_group(from).await?;
@@ -251,8 +254,8 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     Ok(Report::done(line).with_failures(failures))
 }
 
-/// Fails if the source group has nothing to copy, because brokers would answer with success. Failed queries are
-/// ignored: an account may be allowed to copy offsets but not to read them.
+/// Fails if the source group has nothing to copy, because brokers would copy nothing and still report success. Failed
+/// queries are ignored: an account may be allowed to copy offsets but not to read them.
 async fn check_source(
     cx: &Context,
     addrs: &[String],

@@ -126,7 +126,8 @@ struct ConsumeMessageArgs {
     max: i64,
 }
 
-fn charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure> {
+/// The charset for bodies, UTF-8 by default. Fails if one is given although no bodies are printed.
+fn checked_charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure> {
     refuse_without(
         given.is_some() && !prints_body,
         "--charsetName",
@@ -148,13 +149,14 @@ pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Res
 
 async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     let (topic, tags) = (&args.topic, &args.tags);
-    let (bodies, charset, max_messages) = (
+    let (prints_bodies, charset, max_messages) = (
         args.print_body,
-        charset(args.charset, args.print_body)?,
+        checked_charset(args.charset, args.print_body)?,
         args.max.unwrap_or(usize::MAX),
     );
     refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
     let range = args.period.checked()?;
+    // Mark the result as incomplete if a broker that may have the topic is down.
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
@@ -170,7 +172,7 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
             if json.len() >= max_messages {
                 return Ok(false);
             }
-            lines.push(charset.line(&message, bodies));
+            lines.push(charset.line(&message, prints_bodies));
             json.push(message_json(&message));
             Ok(true)
         })
@@ -182,14 +184,19 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
 
 async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
-    let (prints, bodies, counts) = (args.print_msg, args.print_body, args.calculate);
-    refuse_without(bodies && !prints, "--printBody", "--print-msg true")?;
+    let (prints_messages, prints_bodies, prints_tag_counts) =
+        (args.print_msg, args.print_body, args.calculate);
+    refuse_without(
+        prints_bodies && !prints_messages,
+        "--printBody",
+        "--print-msg true",
+    )?;
     let (charset, max_messages) = (
-        charset(args.charset, args.print_body)?,
+        checked_charset(args.charset, args.print_body)?,
         args.max.unwrap_or(usize::MAX),
     );
     let route = cx.admin.topic_route(&queue.topic).await?;
-    // For a queue that does not exist, a broker answers as for an empty one.
+    // Check the route, because a broker would report a queue that does not exist as empty.
     if !route.readable.contains(&queue) {
         return Err(no_such_queue(&queue.topic));
     }
@@ -205,8 +212,8 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
         *by_tag
             .entry(message.tag().unwrap_or_default().to_owned())
             .or_default() += 1;
-        if prints {
-            lines.push(charset.line(&message, bodies));
+        if prints_messages {
+            lines.push(charset.line(&message, prints_bodies));
             json.push(message_json(&message));
         }
         Ok(true)
@@ -219,7 +226,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
         "from": scan.from, "to": scan.to, "count": count, "tags": counted, "messages": json,
     }))
     .lines(lines);
-    Ok(if counts {
+    Ok(if prints_tag_counts {
         report.lines(
             tags.iter()
                 .map(|(tag, count)| format!("Tag: {tag:<30} Count: {count}")),

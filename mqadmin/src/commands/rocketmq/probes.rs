@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
         confirmation: None,
-        run: &Run::of(send_status),
+        run: &Run::of(measure_broker),
     },
     CommandSpec {
         name: "checkMsgSendRT",
@@ -110,7 +110,7 @@ async fn probe(
     (sent, micros / 1000.0)
 }
 
-async fn producer(cx: &Context) -> Result<Producer, Failure> {
+async fn start_producer(cx: &Context) -> Result<Producer, Failure> {
     if cx.dry_run {
         return Err(Failure::Usage(
             "a probe sends messages, so it has no dry run".to_owned(),
@@ -134,7 +134,7 @@ async fn broker_topic_queues(
     Ok(queues)
 }
 
-async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
+async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     let broker = args.broker.as_str();
     let size = args.message_size;
     let known = cx.list_brokers(None).await?;
@@ -149,7 +149,7 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
             names.join(", ")
         )));
     }
-    let producer = producer(cx).await?;
+    let producer = start_producer(cx).await?;
     let queues = broker_topic_queues(&producer, broker).await?;
     let queue = queues
         .first()
@@ -165,7 +165,10 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
                     "rtMs": rt, "status": status_name(receipt.status), "id": receipt.id,
                     "offsetId": receipt.offset_id, "queueId": receipt.queue.queue_id, "queueOffset": receipt.queue_offset,
                 }));
-                report = report.line(format!("rt={rt:.0}ms, SendResult={}", describe(&receipt)));
+                report = report.line(format!(
+                    "rt={rt:.0}ms, SendResult={}",
+                    format_send_result(&receipt)
+                ));
             }
             Err(error) => report = report.with_failure(error.to_string()),
         }
@@ -174,7 +177,7 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     Ok(report.with_json(json.into()))
 }
 
-fn describe(receipt: &SendReceipt) -> String {
+fn format_send_result(receipt: &SendReceipt) -> String {
     format!(
         "SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
         status_name(receipt.status),
@@ -187,10 +190,10 @@ fn describe(receipt: &SendReceipt) -> String {
 
 async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let topic = &args.topic;
-    let producer = producer(cx).await?;
+    let producer = start_producer(cx).await?;
     let queues = producer.queues(topic).await?;
     let (mut sends, mut failures) = (Vec::new(), Vec::new());
-    let (mut sum, mut counted) = (0.0, 0u32);
+    let (mut total_ms, mut counted) = (0.0, 0u32);
     for (index, queue) in queues.iter().cycle().take(args.amount).enumerate() {
         let (sent, rt) = probe(&producer, queue, args.size).await;
         let succeeded = sent.is_ok();
@@ -199,13 +202,13 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
         }
         // The first send opens the connection, so it is not measured.
         if index > 0 {
-            sum += rt;
+            total_ms += rt;
             counted += 1;
         }
         sends.push((queue, succeeded, rt));
     }
     producer.shutdown().await;
-    let average = (counted > 0).then(|| sum / f64::from(counted));
+    let average = (counted > 0).then(|| total_ms / f64::from(counted));
     let average_text = average.map_or("NaN".to_owned(), |average| format!("{average:.2}"));
     let report = Report::default().columns(
         &sends,
@@ -234,19 +237,21 @@ async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
         "--machine-room",
         "--print-log true",
     )?;
-    repeat(cx, Some(args.interval), args.times, || round(cx, args)).await
+    repeat(cx, Some(args.interval), args.times, || {
+        measure_masters_once(cx, args)
+    })
+    .await
 }
 
-/// Measures all brokers once.
-async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
+async fn measure_masters_once(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let amount = args.amount;
     let room = args.machine_room.as_deref().unwrap_or("noname");
     let masters = cx.masters(args.cluster.as_deref()).await?;
-    let producer = producer(cx).await?;
+    let producer = start_producer(cx).await?;
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for member in &masters {
         let queues = broker_topic_queues(&producer, &member.broker_name).await;
-        let (mut succeeded, mut failed, mut sum) = (0u32, 0u32, 0.0);
+        let (mut succeeded, mut failed, mut total_ms) = (0u32, 0u32, 0.0);
         match queues {
             Ok(queues) => {
                 for (index, queue) in queues.iter().cycle().take(amount).enumerate() {
@@ -262,7 +267,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                     }
                     // The first send opens the connection, so it is measured only if it is the only one.
                     if index > 0 || amount == 1 {
-                        sum += rt;
+                        total_ms += rt;
                     }
                 }
             }
@@ -271,7 +276,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             }
         }
         let counted = (amount as f64 - 1.0).max(1.0);
-        let rt = sum / counted;
+        let rt = total_ms / counted;
         let now = crate::output::text::now_ms();
         rows.push((member, rt, succeeded, failed, now));
     }

@@ -1,6 +1,6 @@
-//! `mqadmin consumerProgress`: the offsets and lag of one consumer group by queue, or the total lag of all groups. A
-//! "received" queue is one from which the group receives and acknowledges single messages (RocketMQ's POP mode) instead
-//! of pulling.
+//! `mqadmin consumerProgress`: the offsets and lag of one consumer group by queue, or the total lag of all groups.
+//! `received_queues` are those that the group consumes in RocketMQ's pop mode, acknowledging single messages, instead
+//! of pulling. A table `Column` is (text heading, JSON key, cell); an empty heading or key omits it from that output.
 
 use std::collections::BTreeMap;
 
@@ -77,6 +77,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
+    // If a broker set (a master and its slaves) that may have this group is down, the exit status marks the result as
+    // incomplete.
     cx.expect_sets_of(&name::retry_topic(group)).await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let topic = args.topic.as_deref();
@@ -101,25 +103,26 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     } else {
         BTreeMap::new()
     };
-    let mut received = match cx.admin.received_queues(group).await {
+    let mut pop_queues = match cx.admin.received_queues(group).await {
         Err(Error::GroupNotFound { .. }) => Vec::new(),
         answer => answer?,
     };
-    received.retain(|received| is_selected(&received.queue));
+    pop_queues.retain(|row| is_selected(&row.queue));
     // Hide empty retry queues.
-    received.retain(|row| {
+    pop_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // For a received queue, the broker reports `end - lag` as the consumer offset, for the sake of RocketMQ's tools.
-    // Show the oldest unacknowledged offset instead.
-    let oldest = BTreeMap::from_iter(received.iter().map(|row| (&row.queue, row.oldest_offset)));
+    // A queue in pop mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
+    // compute the right lag. Show the oldest unacknowledged offset instead.
+    let oldest_unacked =
+        BTreeMap::from_iter(pop_queues.iter().map(|row| (&row.queue, row.oldest_offset)));
     let queues: Vec<_> = stats
         .offset_table
         .iter()
         .map(|(queue, offsets)| QueueProgress {
             queue,
             offsets,
-            offset: oldest
+            offset: oldest_unacked
                 .get(queue)
                 .copied()
                 .unwrap_or(offsets.consumer_offset),
@@ -160,8 +163,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     let tps = stats.consume_tps;
     let mut json = json!({ "group": group, "queues": json_rows(&queues, &columns), "diffTotal": total, "consumeTps": tps });
     let mut report = Report::default().columns(&queues, &columns);
-    if !received.is_empty() {
-        json["received"] = json_rows(&received, consume_mode::COLUMNS);
+    if !pop_queues.is_empty() {
+        json["received"] = json_rows(&pop_queues, consume_mode::COLUMNS);
         report = report
             .line("")
             .line(if dialect::is_plain_mode() {
@@ -169,10 +172,9 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             } else {
                 "It receives single messages:"
             })
-            .columns(&received, consume_mode::COLUMNS);
+            .columns(&pop_queues, consume_mode::COLUMNS);
     }
-    // Plain mode (the output style for terminals) applies when `group describe` calls this function. That command has
-    // the totals in its first line, so omit them here.
+    // The terminal style applies only when `group describe` calls this function. That command prints the totals itself.
     if dialect::is_plain_mode() {
         return Ok(report.with_json(json));
     }
@@ -220,6 +222,7 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
         }),
         ("#Diff Total", "diffTotal", |row| plain_cell(row.diff)),
     ];
+    // Lag time, trend and rates, in the JSON output only.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)

@@ -1,5 +1,8 @@
-//! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` asks the name servers that elect
-//! masters for the master and the in-sync replicas of each broker set.
+//! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` shows the master and the in-sync
+//! replicas of each broker set (a master and its slaves); it asks the leader of the name servers, which elect the
+//! masters.
+//!
+//! Both commands have two outputs: tables for a terminal, and the text format of Apache RocketMQ's mqadmin.
 
 use std::time::Duration;
 
@@ -29,7 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "haStatus -b broker-a",
         confirmation: None,
         run: &Run::of(async |cx, args: &HaStatusArgs| {
-            repeat(cx, args.interval, args.times, || status(cx, args)).await
+            repeat(cx, args.interval, args.times, || ha_status(cx, args)).await
         }),
     },
     CommandSpec {
@@ -110,14 +113,14 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
 /// Adds one broker set to the report, in the format of Apache RocketMQ's mqadmin.
 fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report {
     let or_none = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
-    let replica = |identity: &ReplicaIdentity| {
+    let replica_text = |identity: &ReplicaIdentity| {
         format!(
             "ReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
             identity.broker_name, identity.broker_id, identity.broker_address, identity.alive
         )
     };
     let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
-        let lines = members.iter().map(replica);
+        let lines = members.iter().map(replica_text);
         lines
             .flat_map(|line| [String::new(), format!("{kind}:\t{line}")])
             .collect()
@@ -140,7 +143,7 @@ fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report 
         .lines(members("NotInSyncReplica", &set.not_in_sync_replicas))
 }
 
-async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
+async fn ha_status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     let brokers = match args.target.broker.as_deref() {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {

@@ -93,6 +93,7 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
         trace_error,
     }) = message.send(cx).await?
     else {
+        // A dry run: nothing was sent.
         let bytes = text::count(message.body.len(), "byte");
         return Ok(Report::done(format!(
             "would send {bytes} to {}",
@@ -108,7 +109,7 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
             ("#MsgId", |sent| plain_cell(&*sent.id)),
         ],
     );
-    let untraced =
+    let trace_failure =
         trace_error.map(|error| format!("the message is sent, its trace is not: {error}"));
-    Ok(report.with_failures(untraced))
+    Ok(report.with_failures(trace_failure))
 }

@@ -1,5 +1,6 @@
-//! `brokerConsumeStats` shows the lag of every group at one broker. `statsAll` shows how fast each topic is written,
-//! and how fast each group reads it.
+//! Two `mqadmin` commands. `brokerConsumeStats` shows the lag of every group at one broker. `statsAll` shows how fast
+//! each topic is written, and how fast each group reads it. Each table column is given as its heading, its JSON key,
+//! and a function that makes its cell.
 
 use std::time::Duration;
 
@@ -116,10 +117,11 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
 struct GroupTopicStats {
     group: String,
     /// The group's lag in messages. `None` if it could not be read.
-    diff: Option<i64>,
-    out: Rate,
+    lag: Option<i64>,
+    outgoing: Rate,
 }
 
+/// The topic's incoming message rate, and the statistics of each group that consumes it.
 async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<GroupTopicStats>), Error> {
     let masters = masters_of(cx, topic).await?;
     let incoming = rate(cx, &masters, "TOPIC_PUT_NUMS", topic).await;
@@ -128,13 +130,17 @@ async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<GroupTop
     names.sort();
     for group in names {
         let key = format!("{topic}@{group}");
-        let out = rate(cx, &masters, "GROUP_GET_NUMS", &key).await;
+        let outgoing = rate(cx, &masters, "GROUP_GET_NUMS", &key).await;
         let stats = cx.admin.consume_stats(&group, Some(topic)).await.ok();
-        let diff = stats.map(|stats| {
+        let lag = stats.map(|stats| {
             let offsets = stats.offset_table.values();
             offsets.map(queue_lag).sum()
         });
-        groups.push(GroupTopicStats { group, diff, out });
+        groups.push(GroupTopicStats {
+            group,
+            lag,
+            outgoing,
+        });
     }
     Ok((incoming, groups))
 }
@@ -154,6 +160,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
             topics
         }
     };
+    // The totals are incomplete if a master is missing. This makes the exit status report that.
     cx.expect_all_sets(Needs::Master).await?;
     let answers = cx
         .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
@@ -169,8 +176,11 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 continue;
             }
         };
-        let out: i64 = groups.iter().map(|group_stats| group_stats.out.day).sum();
-        if args.active_topic && incoming.day + out == 0 {
+        let consumed_last_day: i64 = groups
+            .iter()
+            .map(|group_stats| group_stats.outgoing.day)
+            .sum();
+        if args.active_topic && incoming.day + consumed_last_day == 0 {
             continue;
         }
         if groups.is_empty() {
@@ -184,9 +194,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     }
     // The closure gives a row's size, rate and lag, of which `order` picks one.
     order.sort(&mut rows, |(_, incoming, group_stats)| {
-        let lag = group_stats
-            .as_ref()
-            .and_then(|group_stats| group_stats.diff);
+        let lag = group_stats.as_ref().and_then(|group_stats| group_stats.lag);
         (incoming.day, incoming.tps, lag.unwrap_or(0))
     });
     let report = Report::default().columns(
@@ -197,18 +205,19 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 plain_cell(group_stats.as_ref().map(|group_stats| &*group_stats.group))
             }),
             ("#Accumulation", "accumulation", |(.., group_stats)| {
-                let diff = group_stats
+                let lag = group_stats
                     .as_ref()
-                    .map_or(Some(0), |group_stats| group_stats.diff);
-                formatted_cell(diff, diff.map_or("N/A".to_owned(), |diff| diff.to_string()))
+                    .map_or(Some(0), |group_stats| group_stats.lag);
+                formatted_cell(lag, lag.map_or("N/A".to_owned(), |lag| lag.to_string()))
             }),
             ("#InTPS", "inTps", |(_, incoming, _)| {
                 formatted_cell(incoming.tps, format!("{:.2}", incoming.tps))
             }),
             ("#OutTPS", "outTps", |(.., group_stats)| match group_stats {
-                Some(group_stats) => {
-                    formatted_cell(group_stats.out.tps, format!("{:.2}", group_stats.out.tps))
-                }
+                Some(group_stats) => formatted_cell(
+                    group_stats.outgoing.tps,
+                    format!("{:.2}", group_stats.outgoing.tps),
+                ),
                 None => plain_cell(Value::Null),
             }),
             ("#InMsg24Hour", "inDay", |(_, incoming, _)| {
@@ -218,7 +227,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 "#OutMsg24Hour",
                 "outDay",
                 |(.., group_stats)| match group_stats {
-                    Some(group_stats) => plain_cell(group_stats.out.day),
+                    Some(group_stats) => plain_cell(group_stats.outgoing.day),
                     None => formatted_cell(Value::Null, "NO_CONSUMER"),
                 },
             ),

@@ -1,5 +1,8 @@
 //! The RocketMQ commands that create, change, delete and show topics. If the cluster has a catalog (a cluster-wide
 //! store of settings), changes go through it; otherwise they go to each master.
+//!
+//! A *set* is a master and its slaves. An ordered topic's *order configuration* (`orderConf`) fixes its list of queues,
+//! as in `broker-a:4;broker-b:4`.
 
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
@@ -170,7 +173,7 @@ struct UpdateOrderConfArgs {
     order_conf: Option<String>,
 }
 
-fn describe(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
+fn format_topic_config(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
     let attributes = attributes.map(|all| {
         let pairs = Vec::from_iter(all.iter().map(|(key, value)| format!("{key}={value}")));
         format!(", attributes={{{}}}", pairs.join(", "))
@@ -194,24 +197,24 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
         ..args.update.clone()
     };
     let done = update.run(cx, &args.target).await?;
-    let addrs = Vec::from_iter(done.stored.iter().map(|stored| &stored.addr));
-    let order = done.order.map(|OrderChange { value, replaces }| {
+    let broker_addrs = Vec::from_iter(done.stored.iter().map(|stored| &stored.addr));
+    let order_conf_line = done.order.map(|OrderChange { value, replaces }| {
         let scope = if replaces { "cluster" } else { "broker" };
         format!("set {scope} orderConf. isOrder=true, orderConf=[{value}]")
     });
-    let last = done
+    let config_line = done
         .stored
         .last()
-        .map(|stored| describe(&stored.topic, stored.attributes.as_ref()));
+        .map(|stored| format_topic_config(&stored.topic, stored.attributes.as_ref()));
     Ok(
-        Report::new(json!({ "topic": args.topic, "brokers": addrs }))
+        Report::new(json!({ "topic": args.topic, "brokers": broker_addrs }))
             .lines(
-                addrs
+                broker_addrs
                     .iter()
                     .map(|addr| format!("create topic to {addr} success.")),
             )
-            .lines(order)
-            .lines(last)
+            .lines(order_conf_line)
+            .lines(config_line)
             .with_failures(done.failures),
     )
 }
@@ -243,8 +246,8 @@ pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
 
 async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome {
     let (name, new_perm) = (&args.topic, args.perm);
-    if let Some(before) = PlacedTopic::read(cx, &args.target, name).await? {
-        return update_permission_in_catalog(cx, args, &before).await;
+    if let Some(catalog_topic) = PlacedTopic::read(cx, &args.target, name).await? {
+        return update_permission_in_catalog(cx, args, &catalog_topic).await;
     }
     // No catalog manages the topic. Check that it exists, then read and rewrite its configuration at each master.
     cx.admin.topic_route(name).await?;
@@ -261,26 +264,26 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
                 return Ok(None);
             };
-            let before = topic.perm;
+            let old_perm = topic.perm;
             let updated = TopicConfig {
                 perm: new_perm,
                 ..topic
             };
-            if before != new_perm {
+            if old_perm != new_perm {
                 cx.admin.create_topic(addr, &updated).await?;
             }
-            Ok::<_, Error>(Some((before, updated)))
+            Ok::<_, Error>(Some((old_perm, updated)))
         })
         .await?;
     let (mut changed, mut config_line) = (Vec::new(), None);
     for (addr, outcome) in done {
-        let Some((before, updated)) = outcome else {
+        let Some((old_perm, updated)) = outcome else {
             failures.push(format!("topic {name} is not at {addr}"));
             continue;
         };
-        changed.push((addr, before));
-        if before != new_perm && args.target.broker.is_some() {
-            config_line = Some(format!("{}.", describe(&updated, None)));
+        changed.push((addr, old_perm));
+        if old_perm != new_perm && args.target.broker.is_some() {
+            config_line = Some(format!("{}.", format_topic_config(&updated, None)));
         }
     }
     if changed.is_empty() {
@@ -296,7 +299,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
 async fn update_permission_in_catalog(
     cx: &Context,
     args: &UpdateTopicPermArgs,
-    before: &PlacedTopic,
+    catalog_topic: &PlacedTopic,
 ) -> Outcome {
     let (name, new_perm) = (&args.topic, args.perm);
     let update = TopicUpdate {
@@ -307,15 +310,15 @@ async fn update_permission_in_catalog(
         ..TopicUpdate::default()
     };
     let done = update.run(cx, &args.target).await?;
-    let changed = Vec::from_iter(before.copies.iter().filter_map(|(set, topic)| {
-        let addr = before.master_of(set)?;
+    let changed = Vec::from_iter(catalog_topic.copies.iter().filter_map(|(set, topic)| {
+        let addr = catalog_topic.master_of(set)?;
         let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
         is_stored.then_some((addr.as_str(), topic.perm))
     }));
     Ok(permission_report(args, &changed).with_failures(done.failures))
 }
 
-/// `changed` has the address of each broker, and the permission that it had.
+/// `changed` holds (broker address, old permission) for each broker.
 fn permission_report(args: &UpdateTopicPermArgs, changed: &[(&str, i32)]) -> Report {
     let new_perm = args.perm;
     let json = changed
@@ -392,6 +395,7 @@ struct RouteRow {
 }
 
 async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
+    // Make the command report an incomplete result if a set that may have the topic is down.
     cx.expect_sets_of(&args.topic).await?;
     let stats = cx.admin.topic_stats(&args.topic).await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
@@ -434,13 +438,13 @@ async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
 async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
-    let all = args.all || !cx.is_on_terminal();
-    let brokers = if all {
+    let includes_system_topics = args.all || !cx.is_on_terminal();
+    let brokers = if includes_system_topics {
         Vec::new()
     } else {
         cx.list_brokers(None).await?
     };
-    let is_listed = |topic: &String| all || is_user_topic(topic, &brokers);
+    let is_listed = |topic: &String| includes_system_topics || is_user_topic(topic, &brokers);
     if let Some(order) = args.sort {
         if args.cluster_model {
             return Err(Failure::Usage("give either --sort or -c".to_owned()));
@@ -449,7 +453,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         return list_topics(cx, &topics, order).await;
     }
     if !args.cluster_model {
-        if all {
+        if includes_system_topics {
             return Ok(Report::new(json!(topics)).lines(topics));
         }
         topics.retain(is_listed);
@@ -540,6 +544,7 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                 .as_deref()
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
             check_queues(cx, topic, conf).await?;
+            // `true` replaces the whole configuration instead of merging into it.
             cx.admin.set_order_config(topic, conf, true).await?;
             // Read the value back, because the servers may store an adjusted one.
             let stored = cx.admin.order_config(topic).await?;

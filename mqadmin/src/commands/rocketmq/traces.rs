@@ -1,4 +1,6 @@
-//! Shows message traces: who sent a message, who consumed it, and how long that took.
+//! `mqadmin queryMsgTraceById`: shows who sent a message, who consumed it, and how long that took. The message is
+//! identified by the id that its producer assigned. Clients write these traces to a trace topic, which is searched
+//! within an optional time range (`StockPeriod`, with RocketMQ's option names).
 
 use clap::Args;
 use serde_json::json;
@@ -36,7 +38,7 @@ struct QueryMsgTraceByIdArgs {
     max_num: i32,
 }
 
-fn outcome(success: bool) -> String {
+fn status_text(success: bool) -> String {
     if success { "success" } else { "failed" }.to_owned()
 }
 
@@ -78,7 +80,7 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
                     ("#CostTimes", |send| {
                         plain_cell(format!("{}ms", send.cost_ms))
                     }),
-                    ("#Status", |send| plain_cell(outcome(send.success))),
+                    ("#Status", |send| plain_cell(status_text(send.success))),
                 ],
             )
             .line("");
@@ -111,7 +113,7 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
                         ms => plain_cell(format!("{ms}ms")),
                     }),
                     ("#Status", |consumption| {
-                        plain_cell(outcome(consumption.success))
+                        plain_cell(status_text(consumption.success))
                     }),
                 ],
             )

@@ -11,7 +11,7 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::json::{self, Flavour, ToJson};
 
-use crate::commands::shared::replaced_acl_entries::replaced_entries;
+use crate::commands::shared::replaced_acl_entries::replacement_warnings;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::List;
@@ -67,16 +67,17 @@ pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<
         name_of: |acl| &acl.subject,
     };
     batch.keep_listed(only, &direction.from)?;
-    let before = cx.admin.acls(&to, None, None).await;
+    let target_acls_before = cx.admin.acls(&to, None, None).await;
     let refusals = batch
         .send(cx, &to, async |acl| cx.admin.update_acl(&to, acl).await)
         .await?;
+    // Keep what was copied, to warn of the target's policy entries that it has replaced.
     batch
         .items
         .retain(|acl| !refusals.contains_key(&acl.subject));
     Ok(batch
         .report("acl", &from, &to, &refusals)
-        .with_warnings(replaced_entries(before, &batch.items)))
+        .with_warnings(replacement_warnings(target_acls_before, &batch.items)))
 }
 
 /// The addresses of the two brokers of a copy.
@@ -102,7 +103,7 @@ struct Batch<T> {
 }
 
 impl<T: ToJson> Batch<T> {
-    /// Keeps the items that an option lists, if it is given.
+    /// Keeps only the items named in `only`, if given. Fails if the source broker `from` lacks one of those names.
     fn keep_listed(&mut self, only: Option<&List>, from: &str) -> Result<(), Failure> {
         let Some(List(names)) = only else {
             return Ok(());

@@ -144,8 +144,8 @@ struct CopyUserArgs {
     usernames: Option<List>,
 }
 
-/// Applies a change at the targeted masters and slaves, and reports those that miss it. Slaves are included because
-/// those of earlier releases and of RocketMQ do not get users from their master.
+/// Applies a change of users at the targeted brokers, and reports those that miss it. Slaves get the change directly,
+/// because RocketMQ and older mini-MQ releases do not replicate users. `operation` names the change in the output.
 pub(crate) async fn change_everywhere(
     cx: &Context,
     target: &Target,
@@ -187,8 +187,8 @@ async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     absent.into_iter().flatten().map(warning).collect()
 }
 
-/// Fails if every targeted broker says that the thing to delete does not exist. As in RocketMQ, brokers answer such a
-/// deletion with success, so a misspelt name would seem to revoke a right.
+/// Called before a deletion. Fails if every targeted broker says that `what` does not exist. As in RocketMQ, brokers
+/// report success for deleting something that does not exist, so a misspelt name would seem to have revoked a right.
 pub(crate) async fn check_exists(
     cx: &Context,
     target: &Target,
@@ -200,7 +200,8 @@ pub(crate) async fn check_exists(
         // Errors do not block the deletion: an account may be allowed to delete but not to read.
         match exists(addr).await {
             Ok(false) => {}
-            // A dry run sends no deletion that would be refused in the same way, so report the refusal here.
+            // The broker refused the lookup for a reason other than permissions, and would refuse the deletion too. A
+            // dry run never sends the deletion, so report the refusal here.
             Err(error @ Error::Refused { .. }) if cx.dry_run && !is_denied(&error) => {
                 return Err(error.into());
             }
@@ -258,29 +259,29 @@ pub(crate) async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
 pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let name = &args.username;
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.user(addr, name))
         .await?;
     let users = flatten_answers(answers, Option::into_iter);
-    if users.is_empty() && missing.is_empty() {
+    if users.is_empty() && failures.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no user {name}; `mqadmin user list` shows the users"
         )));
     }
-    Ok(table(&users).with_failures(missing))
+    Ok(users_table(&users).with_failures(failures))
 }
 
 async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.users(addr, args.filter.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(answers, Vec::into_iter)).with_failures(missing))
+    Ok(users_table(&flatten_answers(answers, Vec::into_iter)).with_failures(failures))
 }
 
-fn table(users: &[(&str, UserInfo)]) -> Report {
+fn users_table(users: &[(&str, UserInfo)]) -> Report {
     Report::default().columns(
         users,
         &[

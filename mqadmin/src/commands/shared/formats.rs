@@ -1,5 +1,5 @@
-//! Output formats that several commands share: a message as JSON, as labelled fields or as one line, and its body in a
-//! chosen character set.
+//! Output formats that several mqadmin commands share: a message as JSON, as labelled fields or as one line, its body
+//! in a chosen character set, and tables of `key : value` lines.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,7 +27,8 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
 /// As [`message_json`], for a record with its decompressed body.
 pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
     let body = String::from_utf8_lossy(plain_body);
-    // If the body is not UTF-8, include its bytes too, so that `send` can create the same message again.
+    // `Cow::Owned` means that the body is not valid UTF-8. Then include it as hex too, so that `mqadmin send` can
+    // recreate the message.
     let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(plain_body));
     let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
     let offset_id = record.message_id().to_string();
@@ -48,7 +49,8 @@ pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8])
     json
 }
 
-/// Describes a message with the labels of Apache RocketMQ's mqadmin. Prints the body, which that tool writes to a file.
+/// Adds a message's fields to `report`, with the labels of Apache RocketMQ's mqadmin. Unlike that tool, prints the body
+/// instead of writing it to a file.
 pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Report {
     let properties: Vec<String> = message
         .properties()
@@ -83,7 +85,7 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
     }))
 }
 
-/// Describes a message on one line, for the printing commands.
+/// Describes a message on one line, with its body as UTF-8.
 pub(crate) fn message_line(message: &Delivery, with_body: bool) -> String {
     Charset::Utf8.line(message, with_body)
 }
@@ -132,11 +134,17 @@ impl Charset {
 
     /// As [`message_line`], with the body in this character set.
     pub(crate) fn line(self, message: &Delivery, with_body: bool) -> String {
-        self.line_at(&message.queue().broker_name, message, with_body)
+        self.line_with_broker(&message.queue().broker_name, message, with_body)
     }
 
-    /// As [`line`](Self::line), for a message that was not pulled and so does not know its broker.
-    pub(crate) fn line_at(self, broker: &str, message: &Delivery, with_body: bool) -> String {
+    /// As [`line`](Self::line), with the broker name given. A message that was looked up instead of pulled does not
+    /// carry one.
+    pub(crate) fn line_with_broker(
+        self,
+        broker: &str,
+        message: &Delivery,
+        with_body: bool,
+    ) -> String {
         if with_body && dialect::is_plain_mode() {
             self.terminal_line(broker, message)
         } else {
@@ -145,9 +153,9 @@ impl Charset {
     }
 
     fn terminal_line(self, broker: &str, message: &Delivery) -> String {
-        let mut facts = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
-        facts.extend(message.keys().map(|key| format!("key {key}")));
-        facts.extend([
+        let mut details = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
+        details.extend(message.keys().map(|key| format!("key {key}")));
+        details.extend([
             text::time_or_na(message.stored_ms()),
             format!(
                 "{broker}/{}@{}",
@@ -156,7 +164,7 @@ impl Charset {
             ),
             message.id(),
         ]);
-        format!("{}  [{}]", self.decode(message.body()), facts.join(", "))
+        format!("{}  [{}]", self.decode(message.body()), details.join(", "))
     }
 
     pub(crate) fn rocketmq_style_line(

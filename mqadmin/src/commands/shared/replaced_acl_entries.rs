@@ -17,13 +17,14 @@ struct Key {
     resource: String,
 }
 
-/// A warning for each entry of `before` that `added` replaces by a different one.
-pub(crate) fn replaced_entries(
-    before: Result<Vec<AclInfo>, Error>,
+/// Returns a warning for each existing entry that `added` replaces by a different one. `existing` is the result of
+/// reading the current policies.
+pub(crate) fn replacement_warnings(
+    existing: Result<Vec<AclInfo>, Error>,
     added: &[AclInfo],
 ) -> Vec<String> {
-    let before = match before {
-        Ok(before) => before,
+    let existing = match existing {
+        Ok(existing) => existing,
         // Only warn: an account may be allowed to change policies but not to read them.
         Err(error) => {
             let cause = Failure::from(error).describe();
@@ -32,16 +33,16 @@ pub(crate) fn replaced_entries(
             )];
         }
     };
-    let mut new: HashMap<Key, Vec<&PolicyEntryInfo>> = HashMap::new();
-    for (key, entry) in added.iter().flat_map(entries) {
-        new.entry(key).or_default().push(entry);
+    let mut added_by_key: HashMap<Key, Vec<&PolicyEntryInfo>> = HashMap::new();
+    for (key, entry) in added.iter().flat_map(keyed_entries) {
+        added_by_key.entry(key).or_default().push(entry);
     }
     let mut warnings = Vec::new();
-    for acl in &before {
-        for (key, old) in entries(acl) {
-            if new
+    for acl in &existing {
+        for (key, old) in keyed_entries(acl) {
+            if added_by_key
                 .get(&key)
-                .is_some_and(|new| !new.iter().any(|new| is_same(old, new)))
+                .is_some_and(|new| !new.iter().any(|new| has_same_effect(old, new)))
             {
                 warnings.push(format!(
                     "this replaces the entry `{}` of {}. A policy has one entry for each resource, so name all actions in one command",
@@ -54,7 +55,7 @@ pub(crate) fn replaced_entries(
     warnings
 }
 
-fn entries(acl: &AclInfo) -> impl Iterator<Item = (Key, &PolicyEntryInfo)> {
+fn keyed_entries(acl: &AclInfo) -> impl Iterator<Item = (Key, &PolicyEntryInfo)> {
     acl.policies.iter().flat_map(move |policy| {
         policy.entries.iter().map(move |entry| {
             let key = Key {
@@ -73,13 +74,13 @@ pub(crate) fn normalized(text: &str) -> String {
     format!("{}:{name}", kind.trim().to_lowercase())
 }
 
-fn is_same(old: &PolicyEntryInfo, new: &PolicyEntryInfo) -> bool {
-    let set = |items: &[String]| -> BTreeSet<_> {
+fn has_same_effect(old: &PolicyEntryInfo, new: &PolicyEntryInfo) -> bool {
+    let lowercase_set = |items: &[String]| -> BTreeSet<_> {
         items.iter().map(|item| item.to_lowercase()).collect()
     };
     old.decision.eq_ignore_ascii_case(&new.decision)
-        && set(&old.actions) == set(&new.actions)
-        && set(&old.source_ips) == set(&new.source_ips)
+        && lowercase_set(&old.actions) == lowercase_set(&new.actions)
+        && lowercase_set(&old.source_ips) == lowercase_set(&new.source_ips)
 }
 
 fn describe(entry: &PolicyEntryInfo) -> String {

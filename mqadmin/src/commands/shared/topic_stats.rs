@@ -33,10 +33,11 @@ struct TopArgs {
 
 /// Lists the largest topics. Includes retry, dead-letter and system topics, since they take disk space too.
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
+    // Make the command fail at its end if a master and all its slaves are down.
     cx.expect_all_sets(Needs::AnyMember).await?;
     let names = cx.admin.topics().await?;
-    let (totals, sets) = tokio::join!(totals(cx, &names), forecasts(cx));
-    let (totals, missing) = totals?;
+    let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));
+    let (totals, failures) = totals?;
     let mut rows = Vec::from_iter(
         totals
             .into_iter()
@@ -59,7 +60,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
             formatted_cell(total.rate, format!("{:.1}", total.rate))
         }),
     ];
-    let disks = Vec::from_iter(sets.iter().map(|set| {
+    let disks = Vec::from_iter(set_forecasts.iter().map(|set| {
         let forecast = &set.forecast;
         json!({
             "broker": set.set, "logBytes": forecast.log_bytes, "roomBytes": forecast.room_bytes,
@@ -71,34 +72,36 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     } else {
         "Some brokers report no sizes, so the topics are sorted by their messages."
     };
-    let removed = rows.iter().any(|(_, total)| total.purged_bytes > 0);
-    let removed = removed.then(|| "Removed messages were purged or have expired, and take space until their log files expire.".to_owned());
+    let has_removed = rows.iter().any(|(_, total)| total.purged_bytes > 0);
+    let removed_note = has_removed.then(|| "Removed messages were purged or have expired, and take space until their log files expire.".to_owned());
     Ok(
         Report::new(json!({ "topics": json_rows(&rows, columns), "disks": disks }))
             .screen_columns(&rows, columns, &["#In/s"])
             .line("")
             .line(note)
-            .lines(removed)
+            .lines(removed_note)
             .lines(
-                sets.iter()
+                set_forecasts
+                    .iter()
                     .map(|set| format!("{}: {}", set.set, set.forecast.sentence())),
             )
-            .with_failures(missing),
+            .with_failures(failures),
     )
 }
 
-/// `topicList` with stats. Piped output has byte sizes and lag times only in JSON, and sorts by message count if
-/// `order` is by size.
+/// `topicList` with stats. If the output is not a terminal, the table omits sizes and lag times (the JSON has them),
+/// and ordering by size falls back to the message count.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     // The overall timeout is generous, because each request has its own.
-    let (mut list, mut missing) = topics(cx, names, order, Duration::from_secs(3600)).await;
-    // Name servers list all topics, while brokers report only those that the user may see.
-    if missing.is_empty() && list.iter().any(|row| row.total.is_none()) {
+    let (mut list, mut failures) = topics(cx, names, order, Duration::from_secs(3600)).await;
+    // All brokers have answered, yet some topics have no stats: name servers list all topics, while brokers report only
+    // those that the user may see.
+    if failures.is_empty() && list.iter().any(|row| row.total.is_none()) {
         if cx.is_on_terminal() {
             list.retain(|row| row.total.is_some());
         } else {
-            missing.push("some topics have no figures: the account may not see them".to_owned());
+            failures.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
     // A column with an empty heading appears only in JSON.
@@ -127,7 +130,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             formatted_cell(last, text::time(last))
         }),
     ];
-    let report = Report::default().with_failures(missing);
+    let report = Report::default().with_failures(failures);
     if cx.is_on_terminal() {
         let note = (!list.is_empty()).then(|| format!("{SIZE_NOTE} See also `mqadmin topic top`."));
         return Ok(report

@@ -1,5 +1,5 @@
-//! The output of `archiveExport`: writes archived records as JSON lines, in the format that `consume --each json`
-//! writes and `send --each json` reads.
+//! Writes the output of `mqadmin archiveExport`: one line of JSON for each archived message.
+//! `mqadmin consume --each json` prints the same format, and `mqadmin send --each json` reads it.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -13,11 +13,11 @@ use crate::commands::shared::formats::record_json;
 use crate::failure::{Failure, cannot};
 
 /// Maximum size of a decompressed body. The client has the same limit.
-const MAX_PLAIN_BODY: usize = 64 << 20;
+const MAX_DECOMPRESSED_BODY_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Destination<'a> {
-    Nowhere,
+    Discard,
     StandardOutput,
     File(&'a str),
 }
@@ -30,7 +30,8 @@ pub(super) enum WriteOutcome {
 
 pub(super) struct Export {
     out: BufWriter<Box<dyn Write>>,
-    /// The range of store times to export, in Unix milliseconds.
+    /// The range of store times to export, in Unix milliseconds. `write` does not check it: the caller selects records
+    /// with `overlaps_period`.
     period: Range<i64>,
     pub(super) written: u64,
     pub(super) skipped: u64,
@@ -39,7 +40,7 @@ pub(super) struct Export {
 impl Export {
     pub(super) fn open(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
         let out: Box<dyn Write> = match destination {
-            Destination::Nowhere => Box::new(io::sink()),
+            Destination::Discard => Box::new(io::sink()),
             Destination::StandardOutput => Box::new(io::stdout()),
             Destination::File(path) => Box::new(File::create(path).map_err(cannot("write", path))?),
         };
@@ -76,13 +77,15 @@ impl Export {
 
 fn json_line(broker: &str, record: Bytes) -> Result<String, String> {
     let record = MessageView::parse(record).map_err(|error| error.to_string())?;
-    let body = record.plain_body(MAX_PLAIN_BODY).map_err(|error| {
-        format!(
-            "the body at offset {} of queue {} cannot be unpacked: {error}",
-            record.queue_offset(),
-            record.queue_id()
-        )
-    })?;
+    let body = record
+        .plain_body(MAX_DECOMPRESSED_BODY_BYTES)
+        .map_err(|error| {
+            format!(
+                "the body at offset {} of queue {} cannot be unpacked: {error}",
+                record.queue_offset(),
+                record.queue_id()
+            )
+        })?;
     Ok(record_json(&record, broker, &body).to_string())
 }
 

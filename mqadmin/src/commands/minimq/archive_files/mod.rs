@@ -107,7 +107,7 @@ async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
     let period = range.begin_ms.unwrap_or(i64::MIN)
         ..range.end_ms.filter(|end| *end >= 0).unwrap_or(i64::MAX);
     let destination = match args.file.as_deref() {
-        _ if cx.dry_run => Destination::Nowhere,
+        _ if cx.dry_run => Destination::Discard,
         None | Some("-") => Destination::StandardOutput,
         Some(path) => Destination::File(path),
     };
@@ -118,7 +118,7 @@ async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
     export.finish()?;
     let count = text::count(export.written, "message");
     let report = match destination {
-        Destination::Nowhere => Report::done(format!("would write {count}")),
+        Destination::Discard => Report::done(format!("would write {count}")),
         Destination::StandardOutput => Report::already_printed(),
         Destination::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
             .line(format!("{count} written to {path}")),

@@ -1,5 +1,6 @@
-//! Scans the segments of a message archive for `archiveList` and `archiveExport`. Shows a progress bar, and prints a
-//! warning for each fault: missing offsets or unreadable data.
+//! Scans a message archive (object storage or a folder, in which brokers keep old messages as segment objects) for
+//! `archiveList` and `archiveExport`. Shows a progress bar, and prints a warning for each fault: missing offsets or
+//! unreadable data.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -41,12 +42,12 @@ impl BrokerSet {
     }
 }
 
-/// The segments of one topic or of all.
+/// An opened archive, optionally restricted to one topic.
 pub(super) struct Archive<'a> {
     storage: Storage,
     topic: Option<&'a str>,
     clusters: BTreeSet<String>,
-    bytes: u64,
+    total_bytes: u64,
 }
 
 impl<'a> Archive<'a> {
@@ -58,7 +59,7 @@ impl<'a> Archive<'a> {
             storage: storage.clone(),
             topic,
             clusters: BTreeSet::new(),
-            bytes: 0,
+            total_bytes: 0,
         };
         let bar = crate::output::terminal::bar("{human_pos} segments found");
         let mut segments = pin!(scan::segments(&storage, topic));
@@ -70,7 +71,7 @@ impl<'a> Archive<'a> {
             archive
                 .clusters
                 .insert(archive.set_of(&listed.folder).cluster);
-            archive.bytes += listed.segment.length;
+            archive.total_bytes += listed.segment.length;
             bar.inc(1);
         }
         if archive.clusters.is_empty() {
@@ -107,7 +108,7 @@ impl<'a> Archive<'a> {
             export,
             bar: store_files::byte_progress_bar(),
         };
-        visitor.bar.set_length(self.bytes);
+        visitor.bar.set_length(self.total_bytes);
         let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;
         visitor.bar.finish_and_clear();
         // Recover the `Failure` that `ScanVisitor::message` has wrapped in an `io::Error`. Other errors are the
@@ -115,6 +116,7 @@ impl<'a> Archive<'a> {
         scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::from_storage_error))
     }
 
+    /// Adds a failure to `report` for each topic with missing or unreadable data, and a warning for reused offsets.
     pub(super) fn with_faults(&self, mut report: Report, summaries: &[Summary]) -> Report {
         for summary in summaries {
             let topic = self.describe(&summary.folder);

@@ -1,5 +1,5 @@
-//! Reads and writes the files of a backup, in a local folder or in S3, and detects missing or corrupt files. A "run" is
-//! one execution of `mqadmin backup`.
+//! Reads and writes the files of a broker's backup, in a local folder or in S3, and detects missing or corrupt files.
+//! The *manifest* is the file that lists the backup's content. A *run* is one execution of `mqadmin backup`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,9 +13,9 @@ use super::folder::{self, Lock};
 use super::{manifest, users};
 use crate::failure::Failure;
 
-/// Accepted lengths of a file whose length the manifest does not record. A manifest of the maximum length lists 20 TiB
-/// of log.
-pub(super) const ANY_LENGTH: RangeInclusive<u64> = 0..=256 << 20;
+/// The accepted lengths of a file whose exact length is unknown, such as the manifest itself. 256 MiB is enough for a
+/// manifest that lists 20 TiB of commit log.
+pub(super) const METADATA_LENGTH_RANGE: RangeInclusive<u64> = 0..=256 << 20;
 
 /// The top-level entries that `backup` creates in a folder.
 const EXPECTED_ENTRIES: [&str; 6] = [
@@ -43,7 +43,8 @@ impl BackupStorage {
     pub(super) async fn open(path_or_url: &str) -> Result<Self, Failure> {
         let location = Location::parse(path_or_url).map_err(Failure::from_storage_error)?;
         let literal = Self::open_exact(path_or_url);
-        // Earlier releases wrote to the percent-encoded path. Such a backup is used where it is.
+        // Earlier releases percent-encoded the path. Use the encoded path if it has a backup and the literal path has
+        // none.
         let Some(encoded) = location.percent_encoded() else {
             return literal;
         };
@@ -73,14 +74,14 @@ impl BackupStorage {
         // Only existence matters: accepting only the length 0 avoids reading the content.
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
-            // An account may be limited to one of the two paths.
+            // The S3 account may have access to only one of the two paths that `open` tries.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
             Err(error) => Err(Failure::from_storage_error(error)),
         }
     }
 
     /// Refuses a folder with files that no backup has made.
-    pub(super) fn check_unused(&self) -> Result<(), Failure> {
+    pub(super) fn ensure_no_foreign_files(&self) -> Result<(), Failure> {
         let Some(folder) = &self.folder else {
             return Ok(());
         };
@@ -92,19 +93,21 @@ impl BackupStorage {
         }
     }
 
-    /// Refuses a folder on the file system of `data`. That includes a mount point whose disk is not mounted.
-    pub(super) fn check_apart_from(&self, data: &str) -> Result<(), Failure> {
+    /// Refuses a backup folder on the same file system as the broker's data. This also catches a mount point whose
+    /// backup disk is not mounted.
+    pub(super) fn ensure_other_file_system(&self, data_folder: &str) -> Result<(), Failure> {
         match &self.folder {
-            Some(folder) if folder::shares_file_system(folder, data.as_ref())? => {
+            Some(folder) if folder::shares_file_system(folder, data_folder.as_ref())? => {
                 Err(Failure::Refused(format!(
-                    "{self} is on the same file system as {data}, which the backup would fill: mount another disk there, or back up to S3"
+                    "{self} is on the same file system as {data_folder}, which the backup would fill: mount another disk there, or back up to S3"
                 )))
             }
             _ => Ok(()),
         }
     }
 
-    /// Makes [`Self::put_if`] atomic in a folder. In S3 it is so without a lock.
+    /// Locks a local folder against other runs, which makes [`Self::put_if`] atomic there. Also creates `log/` and
+    /// removes leftover temporary files. Returns `None` for S3, whose conditional writes need no lock.
     pub(super) fn lock_folder(&self) -> Result<Option<Lock>, Failure> {
         let Some(folder) = &self.folder else {
             return Ok(None);
@@ -192,7 +195,7 @@ impl BackupStorage {
             .collect())
     }
 
-    /// Returns when the file is durable.
+    /// Writes a file, and returns when it is durable.
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         self.storage
             .put(name, bytes)

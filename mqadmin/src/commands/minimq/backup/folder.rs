@@ -20,15 +20,15 @@ pub(super) struct Lock {
 impl Lock {
     /// Returns `None` if another run holds the lock.
     pub(super) fn try_acquire(folder: &Path) -> io::Result<Option<Self>> {
-        // A lock on the folder itself would not reach other machines over NFS.
+        // Lock a file, because a lock on the folder itself would not be visible to other machines over NFS.
         let path = folder.join(LOCK_FILE);
         let file = File::create(&path)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => return Ok(None),
             locked => locked?,
         }
-        // The previous holder may have unlinked the file after we opened it, and a third run may hold a new file of
-        // that name.
+        // Check that the locked file is still the one at `path`. The previous holder may have unlinked it after we
+        // opened it, and a third run may have created and locked a new one.
         let inode = file.metadata()?.ino();
         if std::fs::metadata(&path).is_ok_and(|at_path| at_path.ino() == inode) {
             Ok(Some(Self { path, _file: file }))

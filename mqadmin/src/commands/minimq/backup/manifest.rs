@@ -9,14 +9,14 @@ use minimq_archive::{ObjectLookup, StoredObject};
 use minimq_protocol::CompressionType;
 use minimq_protocol::header::LONGEST_LOG_READ;
 
-use super::files::{ANY_LENGTH, BackupStorage};
+use super::files::{BackupStorage, METADATA_LENGTH_RANGE};
 use crate::failure::Failure;
 
 pub(super) const FILE_NAME: &str = "manifest";
 /// The file that lists the parts that an unfinished run has stored. Its format is that of a manifest without runs.
 pub(super) const PROGRESS_FILE: &str = "progress";
 const FORMAT: &str = "mini-MQ backup 1";
-/// The lengths that a store allows for the files of its log.
+/// The commit log file sizes that a broker allows.
 const FILE_SIZES: RangeInclusive<i64> = 512..=i32::MAX as i64;
 /// No real log reaches this offset, and sums of lower offsets cannot overflow.
 const MAX_OFFSET: i64 = 1 << 61;
@@ -55,32 +55,33 @@ impl Part {
         Self::name_of(self.from..self.to)
     }
 
-    /// Names sort as their ranges do.
+    /// The file name of the part that covers `range`. Offsets are zero-padded, so that names sort in offset order.
     pub(super) fn name_of(range: Range<i64>) -> String {
         format!("log/{:020}-{:020}", range.start, range.end)
     }
 }
 
-/// One run of `backup`. The broker's commit log spanned `first..end` at `time`.
+/// One completed run of `backup`. The broker's commit log spanned `log_start..log_end` at `time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
-    pub(super) first: i64,
-    pub(super) end: i64,
+    pub(super) log_start: i64,
+    pub(super) log_end: i64,
     pub(super) time: i64,
     pub(super) queue_list_checksum: u32,
 }
 
 impl Run {
-    /// Runs with the same queue list share its file.
+    /// The name of the file that holds the broker's list of consume queues as of this run. Runs with the same list
+    /// share the file.
     pub(super) fn queue_list_name(&self) -> String {
-        format!("queues/{:020}-{}", self.first, self.queue_list_checksum)
+        format!("queues/{:020}-{}", self.log_start, self.queue_list_checksum)
     }
 
     /// Reads, verifies and decompresses the broker's list of consume queues, as saved by this run.
     pub(super) async fn read_queue_list(&self, storage: &BackupStorage) -> Result<String, Failure> {
         let name = self.queue_list_name();
         let compressed = storage
-            .get_verified(&name, ANY_LENGTH, self.queue_list_checksum)
+            .get_verified(&name, METADATA_LENGTH_RANGE, self.queue_list_checksum)
             .await?;
         let plain = CompressionType::Zlib.decompress(&compressed, MAX_QUEUE_LIST_BYTES);
         plain
@@ -93,6 +94,7 @@ impl Run {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Manifest {
     pub(super) broker: String,
+    /// The size of each of the broker's commit log files.
     pub(super) file_size: i64,
     /// In ascending order of offset, as are `runs`.
     pub(super) parts: Vec<Part>,
@@ -111,7 +113,7 @@ impl Manifest {
 
     /// Returns `None` if the storage holds no backup.
     pub(super) async fn read(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
-        let stored = storage.get(FILE_NAME, ANY_LENGTH).await?;
+        let stored = storage.get(FILE_NAME, METADATA_LENGTH_RANGE).await?;
         stored
             .map(|stored| Self::from_stored(storage, &stored))
             .transpose()
@@ -119,30 +121,33 @@ impl Manifest {
 
     /// Reads the progress file of an interrupted run. It only saves time, so a corrupt file is treated as missing.
     pub(super) async fn read_progress(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
-        let ObjectLookup::Whole(stored) = storage.find(PROGRESS_FILE, ANY_LENGTH).await? else {
+        let ObjectLookup::Whole(stored) =
+            storage.find(PROGRESS_FILE, METADATA_LENGTH_RANGE).await?
+        else {
             return Ok(None);
         };
-        let list = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
-        Ok(list.filter(Self::is_valid))
+        let progress = str::from_utf8(&stored.bytes).ok().and_then(Self::parse);
+        Ok(progress.filter(Self::is_valid))
     }
 
-    /// Stores this manifest. Fails if the stored one is no longer `expected`.
+    /// Stores this manifest by compare-and-swap. Fails if the stored manifest is no longer `expected` (`None`: no
+    /// manifest).
     pub(super) async fn replace(
         &self,
         storage: &BackupStorage,
         expected: Option<&Self>,
     ) -> Result<(), Failure> {
         let text = self.to_text();
-        if !ANY_LENGTH.contains(&(text.len() as u64)) {
+        if !METADATA_LENGTH_RANGE.contains(&(text.len() as u64)) {
             return Err(Failure::Refused(format!(
                 "the manifest of {storage} is full. The backup is unchanged; begin a new one in another place"
             )));
         }
-        let stored = storage.get(FILE_NAME, ANY_LENGTH).await?;
-        let present = stored
+        let stored = storage.get(FILE_NAME, METADATA_LENGTH_RANGE).await?;
+        let current = stored
             .as_ref()
             .map(|stored| Self::from_stored(storage, stored));
-        if present.transpose()?.as_ref() == expected
+        if current.transpose()?.as_ref() == expected
             && storage
                 .put_if(FILE_NAME, text.into(), stored.as_ref())
                 .await?
@@ -188,8 +193,8 @@ impl Manifest {
             && self
                 .runs
                 .iter()
-                .all(|run| run.time >= 0 && is_valid_log_range(size, run.first..run.end))
-            && self.runs.is_sorted_by_key(|run| run.end)
+                .all(|run| run.time >= 0 && is_valid_log_range(size, run.log_start..run.log_end))
+            && self.runs.is_sorted_by_key(|run| run.log_end)
     }
 
     /// The parts that lie in a range of the log.
@@ -221,13 +226,16 @@ impl Manifest {
             let _ = writeln!(text, "part {from} {to} {checksum}");
         }
         for Run {
-            first,
-            end,
+            log_start,
+            log_end,
             time,
             queue_list_checksum,
         } in &self.runs
         {
-            let _ = writeln!(text, "run {first} {end} {time} {queue_list_checksum}");
+            let _ = writeln!(
+                text,
+                "run {log_start} {log_end} {time} {queue_list_checksum}"
+            );
         }
         format!("{text}sum {}\n", crc32fast::hash(text.as_bytes()))
     }
@@ -248,9 +256,9 @@ impl Manifest {
                     to,
                     checksum: sum as u32,
                 }),
-                ("run", &[first, end, time, sum]) => manifest.runs.push(Run {
-                    first,
-                    end,
+                ("run", &[log_start, log_end, time, sum]) => manifest.runs.push(Run {
+                    log_start,
+                    log_end,
                     time,
                     queue_list_checksum: sum as u32,
                 }),
@@ -285,8 +293,8 @@ mod tests {
                 },
             ],
             runs: vec![Run {
-                first: 0,
-                end: 1017,
+                log_start: 0,
+                log_end: 1017,
                 time: 1_800_000_000_000,
                 queue_list_checksum: 9,
             }],

@@ -22,10 +22,11 @@ pub(super) enum Position {
 /// Checks a range of the commit log, whose bytes must be pushed in order.
 pub(super) struct RecordChecker {
     file_size: i64,
+    /// The log offsets that remain to be checked.
     unchecked: Range<i64>,
     position: Position,
-    /// The first bytes of `unchecked`.
-    pending: Vec<u8>,
+    /// Bytes that were pushed but not yet checked. They start at the log offset `unchecked.start`.
+    buffered: Vec<u8>,
     corrupt_ranges: Vec<Range<i64>>,
 }
 
@@ -36,7 +37,7 @@ impl RecordChecker {
             file_size,
             unchecked: range,
             position,
-            pending: Vec::new(),
+            buffered: Vec::new(),
             corrupt_ranges: Vec::new(),
         }
     }
@@ -51,18 +52,18 @@ impl RecordChecker {
 
     /// Takes the next bytes, which lie in one file of the log.
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        let mut pending = std::mem::take(&mut self.pending);
-        pending.extend_from_slice(bytes);
-        let mut done = 0;
-        while let len @ 1.. = self.check_prefix(&pending[done..]) {
-            done += len;
+        let mut buffered = std::mem::take(&mut self.buffered);
+        buffered.extend_from_slice(bytes);
+        let mut consumed = 0;
+        while let len @ 1.. = self.check_prefix(&buffered[consumed..]) {
+            consumed += len;
             self.unchecked.start += len as i64;
             if self.unchecked.start % self.file_size == 0 {
                 self.position = Position::AtRecordStart;
             }
         }
-        pending.drain(..done);
-        self.pending = pending;
+        buffered.drain(..consumed);
+        self.buffered = buffered;
     }
 
     /// Classifies the start of `bytes`, the first unchecked bytes, as intact or corrupt. Returns how many bytes it has

@@ -1,6 +1,8 @@
-//! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time. A backup consists of
-//! parts (ranges of the commit log) copied by one or more runs of `backup`. The restored log reaches from the first
-//! offset of the run `base` to at most the end of the run `last`.
+//! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
+//!
+//! A backup consists of *parts* (ranges of the commit log), copied by one or more *runs* of `mqadmin backup`. Each run
+//! records its time and the offsets that the broker's log spanned then. A restore uses two runs, which may be the same:
+//! the log starts where it did at the run `base`, and ends at or before its end at the run `last`.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -51,11 +53,12 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // The first run after `until` may lack old messages that the broker still had at `until`, so start from the run
-    // before it, unless the log has a gap between the two runs.
+    // The first run after `until` has the end of the wanted log. But by then, retention may have deleted old messages
+    // that the broker still had at `until`. So start at the run before it, unless the log has a gap between the two
+    // runs.
     let before = runs[..first_later]
         .last()
-        .filter(|before| before.end >= runs[first_later].first);
+        .filter(|before| before.log_end >= runs[first_later].log_start);
     (*before.unwrap_or(&runs[first_later]), runs[first_later])
 }
 
@@ -90,7 +93,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         ))
     })?;
     let (base, last) = runs_for(&manifest.runs, until);
-    if let Some(gap) = manifest.gaps(base.first..last.end).first() {
+    if let Some(gap) = manifest.gaps(base.log_start..last.log_end).first() {
         return Err(Failure::Refused(format!(
             "the backup is damaged: {storage}/{} lists no part at offset {}. Run `backup` again, which copies what is missing, or \
              choose an earlier time with --until",
@@ -103,9 +106,12 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         None => None,
     };
     // Write the store. A dry run only reads and verifies the backup's files.
-    let mut end = last.end;
-    let mut checker =
-        RecordChecker::new(manifest.file_size, base.first..end, Position::AtRecordStart);
+    let mut end = last.log_end;
+    let mut checker = RecordChecker::new(
+        manifest.file_size,
+        base.log_start..end,
+        Position::AtRecordStart,
+    );
     if cx.dry_run {
         queue_lists(&storage, (base, last)).await?;
         read_parts(&storage, &manifest, (base, last), &mut checker, |_, _| {
@@ -134,7 +140,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     let corrupt_ranges = checker.corrupt_ranges();
     let corrupt_ranges =
         &corrupt_ranges[..corrupt_ranges.partition_point(|range| range.start < end)];
-    let json = json!({ "broker": broker, "time": time, "from": base.first, "end": end, "users": users.is_some(), "damaged": corruption_json(corrupt_ranges) });
+    let json = json!({ "broker": broker, "time": time, "from": base.log_start, "end": end, "users": users.is_some(), "damaged": corruption_json(corrupt_ranges) });
     let about_users = describe_users(&storage, &manifest, users.as_ref()).await;
     let stale_users_warning = users.filter(|users| users.time < time).map(|users| {
         format!(
@@ -147,7 +153,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         if cx.dry_run { "would have" } else { "has" },
     );
     Ok(Report::new(json)
-        .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.first) as u64)))
+        .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.log_start) as u64)))
         .line(format!("For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The others start empty."))
         .line(format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."))
         .line("The first start reads the whole log.")
@@ -170,7 +176,8 @@ async fn describe_users(
     let remedy = match users::saved_time(storage, manifest, None).await {
         Ok(Some(_)) => "The backup has them: restore it with --users",
         Ok(None) => "The backup has none: if the broker had any, create them again",
-        // A restore needs no permission to list.
+        // Listing the backup's files has failed. That is no error, because a restore does not otherwise need the
+        // permission to list.
         Err(_) => "If the backup has them, restore it with --users",
     };
     format!("This restore leaves out users and their policies. {remedy}.")
@@ -195,7 +202,7 @@ async fn write_store(
     users: Option<&Users>,
 ) -> Result<i64, Failure> {
     let queue_lists = queue_lists(storage, (base, last)).await?;
-    let mut store = Restoring::begin(root, manifest.file_size, (base.first, last.end))
+    let mut store = Restoring::begin(root, manifest.file_size, (base.log_start, last.log_end))
         .map_err(store_failure)?;
     read_parts(storage, manifest, (base, last), checker, |from, bytes| {
         store.write(from, bytes)
@@ -203,10 +210,10 @@ async fn write_store(
     .await?;
     let end = match until.filter(|until| *until < last.time) {
         Some(until) => end_offset_at(root, &store, until, (base, last))?,
-        None => last.end,
+        None => last.log_end,
     };
-    // Take the queues from `base`, where the log starts (`true`), and only the queue deletions from `last` (`false`).
-    // Deletions after `end` are dropped from both.
+    // Build the store's list of consume queues and topic deletions. The queues come from `base`, where the log starts,
+    // and the deletions up to `end` from both runs. The last argument says whether to include the queues.
     let queue_list =
         catalogue_until(&queue_lists[0], end, true) + &catalogue_until(&queue_lists[1], end, false);
     if let Some(users) = users {
@@ -235,10 +242,10 @@ async fn read_parts(
                 .await,
         )
     };
-    let mut parts = stream::iter(manifest.parts_in(base.first..last.end))
+    let mut parts = stream::iter(manifest.parts_in(base.log_start..last.log_end))
         .map(read)
         .buffered(MAX_CONCURRENT_PARTS);
-    let bar = progress_bar(last.end - base.first);
+    let bar = progress_bar(last.log_end - base.log_start);
     while let Some((from, bytes)) = parts.next().await {
         let bytes = bytes?;
         checker.push(&bytes);
@@ -272,7 +279,11 @@ fn end_offset_at(
         commit_log_folders: vec![store.log_folder()],
         ..ReaderOptions::default()
     };
-    let (mut end, mut snapshot_offset, bar) = (last.end, -1, progress_bar(last.end - base.first));
+    let (mut end, mut snapshot_offset, bar) = (
+        last.log_end,
+        -1,
+        progress_bar(last.log_end - base.log_start),
+    );
     let reader = StoreReader::open(root, &options).map_err(store_failure)?;
     let scanned = reader.for_each_record(
         |record| {
@@ -294,7 +305,7 @@ fn end_offset_at(
     );
     bar.finish_and_clear();
     scanned.map_err(store_failure)?;
-    match snapshot_offset >= base.first {
+    match snapshot_offset >= base.log_start {
         true => Ok(end),
         false => Err(Failure::Refused(format!(
             "the backup does not have the topics and groups of {}: choose a later time, such as that of its run at {}",

@@ -28,13 +28,13 @@ use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::Outcome;
 
-/// The length of a part. Longer ones are no faster.
+/// The maximum length of a part. Longer parts would not make a backup faster.
 const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
-/// A run saves its progress file after this many parts. That file grows, so a long run waits until the new parts are
-/// 1/256 of all that it lists.
+/// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
+/// saves less often: only when the unsaved parts are 1/256 of all parts in the file.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
-/// The lengths of the files in `log`, by their names.
+/// The lengths of the part files in the backup's folder `log`, by file name.
 type Listing = BTreeMap<String, u64>;
 
 async fn send_request(cx: &Context, addr: &str, request: Command) -> Result<Command, Failure> {
@@ -49,7 +49,7 @@ async fn send_request(cx: &Context, addr: &str, request: Command) -> Result<Comm
         })
 }
 
-fn is_listed(listing: &Listing, part: &Part) -> bool {
+fn has_complete_file(listing: &Listing, part: &Part) -> bool {
     listing.get(&part.name()) == Some(&part.length())
 }
 
@@ -116,8 +116,9 @@ impl Copier<'_> {
                 last.to, log_info.end
             )));
         }
-        // Logs that have diverged never match again, so it is enough to compare the end of each contiguous stretch.
-        // Compare two parts, since one may be too short or only padding.
+        // Compare the backup with the broker's log. Logs that have diverged never match again, so it is enough to
+        // compare the end of each contiguous stretch. Use its last two parts, since the last alone may be too short or
+        // only padding.
         let parts = manifest.parts_in(self.log_range());
         let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
@@ -140,7 +141,7 @@ impl Copier<'_> {
         let in_gaps = gaps
             .into_iter()
             .flat_map(|gap| saved_progress.parts_in(gap));
-        let parts = in_gaps.filter(|part| is_listed(&self.listing, part));
+        let parts = in_gaps.filter(|part| has_complete_file(&self.listing, part));
         let parts: Vec<Part> = parts.copied().collect();
         if parts.is_empty() || self.find_mismatch(&saved_progress).await?.is_some() {
             return Ok(Vec::new());
@@ -196,8 +197,9 @@ impl Copier<'_> {
                 rest.advance(length);
                 length = rest.len();
             } else if length > 1 {
-                // The existing file comes from a different log, and a concurrent run may be about to list it. A shorter
-                // part gets a different file name.
+                // A file with this name but other content exists. It must not be overwritten, because a concurrent run
+                // for a different log may be about to put it in its manifest. Try a shorter part, which has a different
+                // file name.
                 length /= 2;
             } else {
                 return Err(self
@@ -226,8 +228,8 @@ impl Copier<'_> {
                 let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
                 // Parts may begin inside a record. Only the start of a log file and the end of a run are known record
                 // boundaries.
-                let is_at_record =
-                    from % self.log_info.file_size == 0 || runs.iter().any(|run| run.end == from);
+                let is_at_record = from % self.log_info.file_size == 0
+                    || runs.iter().any(|run| run.log_end == from);
                 let position = if is_at_record {
                     Position::AtRecordStart
                 } else {
@@ -267,7 +269,7 @@ impl Copier<'_> {
             copied += new_bytes;
             let corrupt_before = checker.corrupt_ranges().len();
             checker.push(&bytes);
-            self.require_unrepairable(&checker.corrupt_ranges()[corrupt_before..])
+            self.fail_if_repairable(&checker.corrupt_ranges()[corrupt_before..])
                 .await?;
             unchecked.extend(parts);
             let parts =
@@ -286,9 +288,10 @@ impl Copier<'_> {
         Ok(copied)
     }
 
-    /// Fails unless the broker has given up on repairing each of these ranges, since no later run would copy a repaired
-    /// part again. The first other range is reported to the broker for repair.
-    async fn require_unrepairable(&self, corrupt_ranges: &[Range<i64>]) -> Result<(), Failure> {
+    /// Stops the run at corruption that the broker may still repair, and asks the broker to repair the first such
+    /// range. Parts are never copied twice, so the backup would otherwise keep the corrupt bytes forever. Ranges that
+    /// the broker has given up on are accepted.
+    async fn fail_if_repairable(&self, corrupt_ranges: &[Range<i64>]) -> Result<(), Failure> {
         if corrupt_ranges.is_empty() {
             return Ok(());
         }
@@ -319,7 +322,7 @@ impl Copier<'_> {
     /// contents are only verified by a restore.
     fn check_files(&self, manifest: &Manifest, listing: &Listing) -> Result<(), Failure> {
         let parts = manifest.parts_in(self.log_range());
-        match parts.iter().find(|part| !is_listed(listing, part)) {
+        match parts.iter().find(|part| !has_complete_file(listing, part)) {
             Some(lost) => Err(self
                 .storage
                 .corruption_error(&lost.name(), "is missing or cut")),
@@ -329,15 +332,15 @@ impl Copier<'_> {
 
     /// Adds this run to `manifest` and, if a restore would accept the result, stores it in place of
     /// `previous_manifest`.
-    async fn finish(
+    async fn commit_manifest(
         &self,
         mut manifest: Manifest,
         previous_manifest: Option<&Manifest>,
         queue_list: Bytes,
     ) -> Result<(), Failure> {
         let run = Run {
-            first: self.log_info.first,
-            end: self.log_info.end,
+            log_start: self.log_info.first,
+            log_end: self.log_info.end,
             time: self.log_info.time,
             queue_list_checksum: crc32fast::hash(&queue_list),
         };
@@ -351,6 +354,7 @@ impl Copier<'_> {
         }
         // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
         self.check_files(&manifest, &self.storage.list_lengths("log").await?)?;
+        // Verify that the list of consume queues can be read back.
         run.read_queue_list(self.storage).await?;
         manifest.replace(self.storage, previous_manifest).await
     }
@@ -391,7 +395,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = read_passphrase(&args.users)?;
     let storage = BackupStorage::open(&args.backup).await?;
     if let Some(data) = &args.apart_from {
-        storage.check_apart_from(data)?;
+        storage.ensure_other_file_system(data)?;
     }
     let addr = match &args.broker {
         Some(broker) => cx.broker_addr(broker).await?,
@@ -399,7 +403,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     };
     let previous_manifest = Manifest::read(&storage).await?;
     if previous_manifest.is_none() {
-        storage.check_unused()?;
+        storage.ensure_no_foreign_files()?;
     }
     // The answer's header has the range of the log, and its body the compressed list of consume queues.
     let answer = send_request(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
@@ -437,11 +441,11 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     }
     copier.check_files(&manifest, &copier.listing)?;
     let log_info = &copier.log_info;
-    // The log that the broker has deleted since the last run, before any run could copy it.
+    // How many bytes of its log the broker has deleted since the last run, before any run could copy them.
     let missed_bytes = manifest
         .runs
         .last()
-        .map_or(0, |last| (log_info.first - last.end).max(0));
+        .map_or(0, |last| (log_info.first - last.log_end).max(0));
 
     // Resume an interrupted run, and work out which ranges remain.
     let saved_progress = Manifest::read_progress(&storage).await?;
@@ -459,7 +463,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     stored.add(&progress.list.parts);
     let missing = copier.missing_ranges(&stored);
     let mut notify_error = None;
-    // Copy them and commit the manifest. A dry run only counts the bytes.
+    // Copy the missing ranges and commit the manifest. A dry run only counts the bytes.
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
@@ -477,7 +481,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         }
         let queue_list = answer.body.clone();
         copier
-            .finish(manifest, previous_manifest.as_ref(), queue_list)
+            .commit_manifest(manifest, previous_manifest.as_ref(), queue_list)
             .await?;
         if progress.is_saved {
             // Errors do not matter: a leftover progress file fills no gap, so later runs ignore it.

@@ -10,7 +10,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
 use super::encryption::Passphrase;
-use super::files::{ANY_LENGTH, BackupStorage};
+use super::files::{BackupStorage, METADATA_LENGTH_RANGE};
 use super::manifest::Manifest;
 use crate::connection::context::Context;
 use crate::failure::{Failure, cannot};
@@ -31,9 +31,9 @@ fn file_name(time: i64) -> String {
     format!("{FOLDER}/{time:020}")
 }
 
-/// The associated data of the encryption. It keeps another broker's file, or an older one with rights since revoked,
-/// from being substituted.
-fn label(broker: &str, time: i64) -> String {
+/// The associated data of the authenticated encryption. It binds a file to its broker and backup run, so that nobody
+/// can substitute another broker's file, or an older one with rights since revoked.
+fn associated_data(broker: &str, time: i64) -> String {
     format!("{broker} {time}")
 }
 
@@ -74,7 +74,8 @@ impl Users {
         passphrase: &Passphrase,
     ) -> Result<(), Failure> {
         let name = file_name(self.time);
-        let encrypted = Bytes::from(passphrase.encrypt(&label(broker, self.time), &self.json)?);
+        let encrypted =
+            Bytes::from(passphrase.encrypt(&associated_data(broker, self.time), &self.json)?);
         storage.put(&name, encrypted.clone()).await?;
         if !storage.has_content(&name, &encrypted).await? {
             return Err(storage.corruption_error(&name, "differs from what was written"));
@@ -94,9 +95,9 @@ impl Users {
             )));
         };
         let name = file_name(time);
-        let stored = storage.get(&name, ANY_LENGTH).await?;
+        let stored = storage.get(&name, METADATA_LENGTH_RANGE).await?;
         let stored = stored.ok_or_else(|| storage.corruption_error(&name, "is missing"))?;
-        match passphrase.decrypt(&label(&manifest.broker, time), &stored.bytes) {
+        match passphrase.decrypt(&associated_data(&manifest.broker, time), &stored.bytes) {
             Some(json) => Ok(Self {
                 time,
                 json: json.into(),

@@ -25,10 +25,10 @@ use crate::queries::topics::{is_broker_topic, reserve_hours};
 type Section = BTreeMap<String, Value>;
 
 pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, Failure> {
-    let mut groups = groups(cx, sets);
-    let filters = filters(cx, sets, &mut groups).await?;
+    let mut groups = groups_section(cx, sets);
+    let filters = filters_section(cx, sets, &mut groups).await?;
     Ok(
-        json!({ "topics": topics(cx, sets).await?, "groups": groups, "filters": filters, "users": users(cx, sets), "quotas": quotas(cx, sets) }),
+        json!({ "topics": topics_section(cx, sets).await?, "groups": groups, "filters": filters, "users": users_section(cx, sets), "quotas": quotas_section(cx, sets) }),
     )
 }
 
@@ -39,7 +39,7 @@ fn names_in_any_set<'s, T: 's>(
     sets.iter().flat_map(|set| table(set).keys()).collect()
 }
 
-/// The settings that are equal in all copies. Warns about each other one.
+/// Returns the settings that are equal in all `copies`, one from each set. Warns about each setting that differs.
 fn common_settings(
     cx: &Context,
     subject: &str,
@@ -84,7 +84,7 @@ fn entry(
     entry
 }
 
-async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
+async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
     let copies = |name| {
         sets.iter()
             .filter_map(move |set| Some((&*set.master.broker_name, set.topics.get(name)?)))
@@ -117,9 +117,9 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
             settings.remove("writeQueueNums");
             settings.insert("queues".to_owned(), queues);
         }
-        // The order configuration lists an ordered topic's queue count at each set. The file can only say
-        // `order: true`, which derives those counts from the write queues, so check that this would give the same
-        // value.
+        // An ordered topic has an order configuration, which lists its queue count at each set. The file can only say
+        // `order: true`, from which `apply` derives those counts using the write queues. So export the flag only if
+        // that derivation gives the current configuration.
         if let Some(order) = order? {
             if order
                 == with_queues(
@@ -146,7 +146,7 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
     Ok(section)
 }
 
-fn groups(cx: &Context, sets: &[SetState]) -> Section {
+fn groups_section(cx: &Context, sets: &[SetState]) -> Section {
     let mut section = Section::new();
     for name in names_in_any_set(sets, |set| &set.groups) {
         if name::is_system_group(name) || name::BUILT_IN_GROUPS.contains(&name.as_str()) {
@@ -179,7 +179,7 @@ fn groups(cx: &Context, sets: &[SetState]) -> Section {
 
 /// Returns the section with the newest version of each WebAssembly filter. Also adds to each entry of `groups` the
 /// filters that are attached to that group, by topic.
-async fn filters(
+async fn filters_section(
     cx: &Context,
     sets: &[SetState],
     groups: &mut Section,
@@ -231,7 +231,7 @@ async fn filters(
     Ok(section)
 }
 
-fn users(cx: &Context, sets: &[SetState]) -> Section {
+fn users_section(cx: &Context, sets: &[SetState]) -> Section {
     let mut section = Section::new();
     let mut variables = BTreeSet::new();
     for name in names_in_any_set(sets, |set| &set.access.users) {
@@ -283,7 +283,7 @@ fn policies(acl: &AclInfo) -> Value {
     entries.into()
 }
 
-fn quotas(cx: &Context, sets: &[SetState]) -> Section {
+fn quotas_section(cx: &Context, sets: &[SetState]) -> Section {
     let entries = names_in_any_set(sets, |set| &set.access.quotas)
         .into_iter()
         .map(|name| {

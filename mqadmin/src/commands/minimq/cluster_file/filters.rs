@@ -1,6 +1,9 @@
 //! Plans the changes for the `filters` section of a cluster file (the YAML that `mqadmin apply` reads), and for the
 //! filters attached to its groups. A WebAssembly module is identified by its hash, so applying a file again deploys no
 //! new version. A "set" is a broker set: a master and its slaves.
+//!
+//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own. A
+//! `path` is a list of YAML keys that locates an entry in error messages.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +62,7 @@ pub(super) async fn plan(
                 .map(move |(topic, attachment)| (group, topic, attachment))
         })
     };
-    // Deploy the modules that single groups pin first, so that the module in the `filters` section becomes the newest
-    // version.
+    // Deploy the pinned modules first, so that the module in the `filters` section gets the highest version number.
     let mut pinned = BTreeMap::new();
     for (group, topic, entry) in attachments() {
         if let (Some(name), Some(module)) = (&entry.filter, &entry.pinned) {
@@ -100,47 +102,48 @@ pub(super) async fn plan(
                 "tools and servers read as this group: use one of your own",
             );
         }
-        let Some(new) = planner.new_attachment(&path, group, topic, entry) else {
+        let Some(from_file) = planner.new_attachment(&path, group, topic, entry) else {
             continue;
         };
         // Settings that the file omits keep their values. So start from the group's latest attachment of the same
         // filter, if any set has one.
-        let current = || sets.iter().filter_map(|set| set.attachment(group, topic));
-        let in_use = current().filter(|attachment| attachment.name == new.name);
-        let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
-        let mut base = in_use.unwrap_or(&new).clone();
+        let existing = || sets.iter().filter_map(|set| set.attachment(group, topic));
+        let of_same_filter = existing().filter(|attachment| attachment.name == from_file.name);
+        let latest_of_same_filter =
+            of_same_filter.max_by_key(|attachment| attachment.attached_timestamp);
+        let mut desired = latest_of_same_filter.unwrap_or(&from_file).clone();
         // The error policy is kept even when the group switches to another filter.
-        if let Some(before) = current().max_by_key(|attachment| attachment.attached_timestamp) {
-            base.on_error.clone_from(&before.on_error);
+        if let Some(before) = existing().max_by_key(|attachment| attachment.attached_timestamp) {
+            desired.on_error.clone_from(&before.on_error);
         }
         // An expression has no module or version, and travels in the attachment's parameters. Validate it only if it is
         // new.
-        if let Some(expression) = new.expression() {
-            if !current().any(|before| before.expression() == Some(expression)) {
-                planner.plan.check(
+        if let Some(expression) = from_file.expression() {
+            if !existing().any(|before| before.expression() == Some(expression)) {
+                planner.plan.ok_or_add_error(
                     &[&path[..], &["where"]].concat(),
                     WhereExpression::parse(expression),
                 );
                 warn_of_mismatches(cx, expression, group, topic).await;
             }
-            base.parameters = new.parameters;
-            planner.plan_attach(&path, base, entry, FilterVersion::default());
+            desired.parameters = from_file.parameters;
+            planner.plan_attach(&path, desired, entry, FilterVersion::default());
             continue;
         }
         // Use the group's pinned module, or else the one in the `filters` section. If the file has neither, fetch the
         // deployed module, so that it can be copied to the sets that lack it. `None` means an error was recorded.
-        let version = match pinned.get(&(group, topic)).or(declared.get(&base.name)) {
+        let version = match pinned.get(&(group, topic)).or(declared.get(&desired.name)) {
             Some(version) => version.clone(),
             None => {
-                let deployed = planner.plan.check(
+                let deployed = planner.plan.ok_or_add_error(
                     &path,
-                    cx.admin.filter_module(&base.name, base.version).await,
+                    cx.admin.filter_module(&desired.name, desired.version).await,
                 );
-                deployed.map(|(_, module)| planner.plan_deploy(&base.name, &module))
+                deployed.map(|(_, module)| planner.plan_deploy(&desired.name, &module))
             }
         };
         if let Some(version) = version {
-            planner.plan_attach(&path, base, entry, version);
+            planner.plan_attach(&path, desired, entry, version);
         }
     }
 }
@@ -198,12 +201,15 @@ impl Planner<'_> {
                 format!("a filter's name has up to {MAX_NAME_LEN} letters, digits, - and _"),
             );
         }
-        let module = self.plan.check(path, load_module(self.source, entry))?;
+        let module = self
+            .plan
+            .ok_or_add_error(path, load_module(self.source, entry))?;
         let changes_before = self.plan.changes.len();
         let version = self.plan_deploy(name, &module);
         // A module that all sets already have needs no validation.
         if self.plan.changes.len() > changes_before {
-            self.plan.check(path, check_module(name, &module))?;
+            self.plan
+                .ok_or_add_error(path, check_module(name, &module))?;
         }
         Some(version)
     }
@@ -225,7 +231,7 @@ impl Planner<'_> {
                 .iter()
                 .any(|known| known.name == name && known.version == version)
             {
-                let request = Request::Deploy {
+                let request = Request::DeployFilter {
                     name: name.to_owned(),
                     version,
                     module: module.clone(),
@@ -243,7 +249,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// The highest version number that refers to this module wherever it exists, or else the next unused number.
+    /// The version number to use for the module with this hash. Reuses the highest existing number that no set has
+    /// given to a different module. Otherwise returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets
@@ -272,7 +279,8 @@ impl Planner<'_> {
         entry: &Attachment,
         version: FilterVersion,
     ) {
-        // Several versions may have the same module. Keep the attached version if its hash is right at all sets.
+        // One module may be deployed under several version numbers. Switch to `version` only if some set does not
+        // already have the desired module attached under the number in `after`.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
                 .is_some_and(|attached| {
@@ -307,7 +315,7 @@ impl Planner<'_> {
                 format!("filter of {group} for {topic}"),
                 before.map(settings),
                 &settings(&after),
-                Request::Attach(after.clone()),
+                Request::AttachFilter(after.clone()),
             );
         }
     }

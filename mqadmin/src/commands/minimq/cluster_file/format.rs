@@ -31,6 +31,7 @@ pub(super) struct Topic {
     pub(super) perm: Option<i32>,
     pub(super) topic_sys_flag: Option<i32>,
     pub(super) order: Option<bool>,
+    /// The names of the broker sets (each a master and its slaves) that have the topic.
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
 }
@@ -54,12 +55,14 @@ pub(super) struct Group {
     pub(super) broker_id: Option<i32>,
     pub(super) which_broker_when_consume_slowly: Option<i32>,
     pub(super) notify_consumer_ids_changed_enable: Option<bool>,
+    /// The names of the broker sets that have the group.
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
     /// The filters attached to this group, by topic.
     pub(super) filters: BTreeMap<String, Attachment>,
 }
 
+/// The WebAssembly module of a message filter: either a file path (`module`) or its content (`base64`).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "`module: PATH`")]
 pub(super) struct Module {
@@ -67,6 +70,7 @@ pub(super) struct Module {
     pub(super) base64: Option<String>,
 }
 
+/// The filter that a group uses for one topic: either a name from the `filters` section, or an SQL expression.
 #[derive(Deserialize)]
 #[serde(
     deny_unknown_fields,
@@ -77,8 +81,8 @@ pub(super) struct Attachment {
     pub(super) filter: Option<String>,
     #[serde(rename = "where")]
     pub(super) expression: Option<String>,
-    /// The module that this group uses, if it is not the one in the `filters` section. It is given as a module because
-    /// version numbers differ between clusters.
+    /// Pins the group to another version of the filter than the one in the `filters` section. The version is identified
+    /// by its module, because version numbers differ between clusters.
     pub(super) pinned: Option<Module>,
     pub(super) parameters: Option<BTreeMap<String, String>>,
     pub(super) on_error: Option<String>,
@@ -92,6 +96,7 @@ pub(super) struct Attachment {
     expecting = "settings such as `passwordVariable: NAME`"
 )]
 pub(super) struct User {
+    /// The name of the environment variable that holds the password.
     pub(super) password_variable: Option<String>,
     pub(super) user_type: Option<String>,
     pub(super) user_status: Option<String>,

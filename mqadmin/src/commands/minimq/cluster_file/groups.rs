@@ -18,6 +18,8 @@ use crate::queries::settings::of_group;
 /// A group's name must fit into the name of its retry topic.
 const MAX_NAME_LEN: usize = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
 
+/// Adds to `plan` the changes for the group `name`, whose entry in the file is `entry`. `sets` is the current state of
+/// the broker sets. Lists such as `["groups", name, "sets"]` are paths into the YAML, for error messages.
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &Group) {
     let update = checked_update(plan, name, entry);
     let attributes = plan.checked_attributes(
@@ -31,14 +33,15 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         .iter()
         .find_map(|set| set.groups.get(name))
         .unwrap_or(&default);
-    let mut chosen = entry.sets.as_ref();
-    // A catalog (the cluster-wide store of settings) gives every set the same groups, so `sets` is ignored.
-    if chosen.take_if(|_| plan.catalog.is_some()).is_some() {
+    let mut requested_sets = entry.sets.as_ref();
+    // The cluster has a catalog (a cluster-wide store of settings), which gives every set the same groups. So the
+    // entry's `sets` key is ignored.
+    if requested_sets.take_if(|_| plan.catalog.is_some()).is_some() {
         cx.reach.warn(format!(
             "`sets` of group {name} has no effect: with a catalog, a group is the same at all sets"
         ));
     }
-    for set in plan.chosen_sets(&["groups", name, "sets"], chosen, sets) {
+    for set in plan.chosen_sets(&["groups", name, "sets"], requested_sets, sets) {
         let before = set.groups.get(name);
         let base = before.unwrap_or(template);
         let mut after = update.applied_to(base.clone());
@@ -59,7 +62,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         if before.is_none() {
             let defaults = of_group(&default);
             settings.retain(|key, value| defaults.get(key) != Some(value));
-            plan.check(&["groups", name], name::check_group(name));
+            plan.ok_or_add_error(&["groups", name], name::check_group(name));
             if name.len() > MAX_NAME_LEN {
                 plan.add_error(
                     &["groups", name],
@@ -67,7 +70,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
                 );
             }
         }
-        // The request carries only the changed attributes, as `+key`.
+        // The request carries only the changed attributes, each written as `+key`, RocketMQ's syntax for setting one.
         after.extras.attributes = signed_changes(
             before.and_then(|group| group.extras.attributes.as_ref()),
             after.extras.attributes,
@@ -102,7 +105,7 @@ fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'st
         consume_message_orderly: entry.consume_message_orderly,
         consume_timeout_minute: entry.consume_timeout_minute,
         retry_policy: policy.and_then(|policy| {
-            plan.check(
+            plan.ok_or_add_error(
                 &["groups", name, "groupRetryPolicy"],
                 retry_policy(&policy.to_string()).map_err(|failure| failure.describe()),
             )

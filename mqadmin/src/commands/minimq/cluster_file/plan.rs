@@ -27,7 +27,8 @@ pub(super) struct Plan {
     pub(super) errors: Vec<Diagnostic>,
     /// Changes that may lose messages, and so need `--allow-loss`.
     pub(super) losses: Vec<Diagnostic>,
-    /// The ordered topics whose queues change. They are resized before any other change.
+    /// The new configurations, by topic name, of ordered topics whose queue count changes. These topics are resized
+    /// before any other change.
     pub(super) resizes: BTreeMap<String, PlannedConfigs>,
     /// The cluster-wide store of settings, if the cluster has one.
     pub(super) catalog: Option<CatalogView>,
@@ -43,8 +44,8 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// The request that applies a change. It carries only the attributes that change, each key with RocketMQ's prefix `+`
-/// (set).
+/// The request that applies a change. Of the attributes (free-form settings) of a topic, group or account, it carries
+/// only those that change. Each key has the prefix `+`, RocketMQ's notation for "add or update".
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {
@@ -52,12 +53,12 @@ pub(super) enum Request {
         value: Option<String>,
     },
     Group(FullGroup),
-    Deploy {
+    DeployFilter {
         name: String,
         version: i32,
         module: Bytes,
     },
-    Attach(FilterAttachment),
+    AttachFilter(FilterAttachment),
     CreateUser(UserInfo),
     UpdateUser(UserInfo),
     Policies(AclInfo),
@@ -76,7 +77,8 @@ impl Change {
 }
 
 impl Plan {
-    /// Adds a change, unless `before` already equals `after`.
+    /// Adds a change, unless `before` already equals `after`. `set` is `None` for a change at the name servers, and
+    /// `before` is `None` if the subject does not exist yet.
     pub(super) fn add_change(
         &mut self,
         set: Option<&SetState>,
@@ -111,11 +113,11 @@ impl Plan {
         });
     }
 
-    pub(super) fn append(&mut self, part: Self) {
-        self.changes.extend(part.changes);
-        self.errors.extend(part.errors);
-        self.losses.extend(part.losses);
-        self.resizes.extend(part.resizes);
+    pub(super) fn append(&mut self, other: Self) {
+        self.changes.extend(other.changes);
+        self.errors.extend(other.errors);
+        self.losses.extend(other.losses);
+        self.resizes.extend(other.resizes);
     }
 
     pub(super) fn add_error(&mut self, path: &[&str], text: impl Display) {
@@ -127,12 +129,16 @@ impl Plan {
     }
 
     /// Returns the value of `result`, or records its error for the YAML key at `path`.
-    pub(super) fn check<T>(&mut self, path: &[&str], result: Result<T, impl Display>) -> Option<T> {
+    pub(super) fn ok_or_add_error<T>(
+        &mut self,
+        path: &[&str],
+        result: Result<T, impl Display>,
+    ) -> Option<T> {
         result.map_err(|error| self.add_error(path, error)).ok()
     }
 
-    /// Records a risk as an error, a possible loss or a warning, and returns how `apply` reacts to it. `path` is the
-    /// YAML key that causes the risk.
+    /// Records a risk (a harmful side effect of a change) as an error, a possible loss or a warning, and returns how
+    /// `apply` reacts to it. `path` is the YAML key that causes the risk.
     pub(super) fn add_risk(
         &mut self,
         cx: &Context,
@@ -154,7 +160,8 @@ impl Plan {
         reaction
     }
 
-    /// Returns the valid attributes, normalized as a broker stores them. Records an error for each invalid one.
+    /// Returns the valid attributes, normalized as a broker stores them, and records an error for each invalid one.
+    /// `owner` is the kind of object that has the attributes, such as a topic.
     pub(super) fn checked_attributes(
         &mut self,
         path: &[&str],
@@ -171,13 +178,14 @@ impl Plan {
             };
             let number = value.parse::<i64>().ok().or_else(hours);
             let value = number.map_or_else(|| value.clone(), |number| number.to_string());
-            self.check(&[path, &[key]].concat(), owner.check(key, &value))?;
+            self.ok_or_add_error(&[path, &[key]].concat(), owner.check(key, &value))?;
             Some((key.clone(), value))
         });
         valid.collect()
     }
 
-    /// The sets that an entry names, or all.
+    /// The sets listed in `names`, or all sets if it is `None`. Records an error at `path` if a name is unknown or no
+    /// set is chosen.
     pub(super) fn chosen_sets<'s>(
         &mut self,
         path: &[&str],

@@ -1,6 +1,6 @@
 //! Sends the changes that `mqadmin apply` has planned to masters and name servers. Without a catalog (the cluster-wide
-//! store of settings), the master of each broker set gets its own requests. With one, a change is sent once, to a
-//! master that proposes it to the catalog.
+//! store of settings), the master of each broker set (a master and its slaves) gets its own requests. With one, a
+//! change is sent once, to a master that proposes it to the catalog.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -24,7 +24,7 @@ use crate::operations::order_config;
 use crate::operations::topics::changes_text;
 use crate::queries::placements::has_placements;
 
-/// Maximum number of topics or groups in one request. They are batched because a broker fsyncs its journal and
+/// Maximum number of topics or groups in one request. They are batched because a broker fsyncs its metadata and
 /// registers with the name servers once per request.
 const MAX_BATCH: usize = 250;
 /// Timeout for a batch, and for a request that makes the broker's filter servers compile a module.
@@ -46,7 +46,8 @@ struct Step<'c> {
     /// The address of the master that gets the request. Empty for the name servers.
     addr: &'c str,
     change: &'c Change,
-    duplicates: Vec<&'c Change>,
+    /// The identical changes of other sets that this request covers too.
+    merged_changes: Vec<&'c Change>,
     /// The sets that get the topic's queues. Empty if the request names no sets.
     sets: Vec<&'c str>,
 }
@@ -56,7 +57,7 @@ impl<'c> Step<'c> {
         Self {
             addr: change.master.as_ref().map_or("", |master| &master.addr),
             change,
-            duplicates: Vec::new(),
+            merged_changes: Vec::new(),
             sets: Vec::new(),
         }
     }
@@ -95,7 +96,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             .entry((&change.subject, &change.details, placement))
             .or_insert(steps.len());
         match steps.get_mut(index) {
-            Some(step) => step.duplicates.push(change),
+            Some(step) => step.merged_changes.push(change),
             None => steps.push(Step::new(change)),
         }
         steps[index]
@@ -114,8 +115,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // Wait for the other masters to catch up with the catalog. No entries are named for checking, because those
-        // that are still pending are found when `apply` plans again.
+        // Wait until the other masters have caught up with the catalog. The empty list skips the check for entries that
+        // they failed to apply: `apply` finds those when it compares the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
                 cx,
@@ -130,8 +131,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         .changes
         .iter()
         .partition(|change| change.master.is_some());
-    // Store a topic's order configuration only if the topic was changed at all sets: it must not name queues that a set
-    // lacks.
+    // The changes at the name servers are order configurations: the fixed queue lists of ordered topics. Such a list
+    // must not name queues that a set lacks, so store it only if all changes of its topic have succeeded.
     name_server_changes.retain(|order| {
         let is_of_topic = |change: &&&Change| change.subject == order.subject;
         set_changes.iter().filter(is_of_topic).count()
@@ -182,7 +183,7 @@ impl<'c> SendOutcome<'c> {
     fn record(&mut self, step: &Step<'c>) {
         self.last_master_addr = step.addr;
         self.applied.push(step.change);
-        self.applied.extend(&step.duplicates);
+        self.applied.extend(&step.merged_changes);
     }
 
     /// Sends the steps, batching neighbours with the same kind of request and the same sets. Stops at the first
@@ -261,7 +262,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
         }
         Request::Group(group) => admin.create_full_group(addr, group).await?,
         // Send a raw request: the client's methods for filters would change all clusters.
-        Request::Deploy {
+        Request::DeployFilter {
             name,
             version,
             module,
@@ -278,7 +279,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
             )
             .await?;
         }
-        Request::Attach(attachment) => {
+        Request::AttachFilter(attachment) => {
             call(
                 cx,
                 addr,

@@ -23,7 +23,8 @@ const MAX_BYTES: usize = 16 << 20;
 /// Maximum number of values after YAML aliases are expanded.
 const MAX_VALUES: usize = 1_000_000;
 const MAX_DEPTH: usize = 32;
-/// The parser's time grows with the square of the open brackets, so they are counted first. Some may be in comments or strings.
+/// The YAML parser's time grows with the square of the number of open brackets, so they are counted before parsing. The
+/// limit is far above `MAX_DEPTH`, because the count includes brackets in comments and strings.
 const MAX_OPEN_BRACKETS: usize = 256;
 
 /// An error or warning about a key of the file.
@@ -56,12 +57,18 @@ impl SourceFile {
             .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
             .map_err(cannot("read", &display_path))?;
         if bytes.len() > MAX_BYTES {
-            return Err(Failure::Refused(format!("{display_path}: {}", too_large())));
+            return Err(Failure::Refused(format!(
+                "{display_path}: {}",
+                too_large_message()
+            )));
         }
         let text = user_text::read(&bytes)
             .map_err(|error| Failure::Refused(format!("{display_path}: {error}")))?;
         if has_too_many_open_brackets(&text) {
-            return Err(Failure::Refused(format!("{display_path}: {}", too_deep())));
+            return Err(Failure::Refused(format!(
+                "{display_path}: {}",
+                too_deep_message()
+            )));
         }
         Ok(Self {
             path: path.to_owned(),
@@ -81,13 +88,13 @@ impl SourceFile {
                 Failure::Refused(format!(
                     "{}: {error}{}",
                     self.file_and_line(Some(&error)),
-                    self.hint().unwrap_or_default()
+                    self.syntax_hint().unwrap_or_default()
                 ))
             })
     }
 
     /// Looks for common causes of syntax errors that the parser's message does not name.
-    fn hint(&self) -> Option<String> {
+    fn syntax_hint(&self) -> Option<String> {
         self.text
             .lines()
             .zip(1..)
@@ -108,7 +115,8 @@ impl SourceFile {
             .iter()
             .take(MAX_LISTED)
             .map(|Diagnostic { path, text }| {
-                // For a key that the file omits, use the line of its nearest parent.
+                // Find the key's line from the error of a walk that stops there. For a key that the file omits, use its
+                // nearest parent.
                 let found = (1..=path.len())
                     .rev()
                     .find_map(|len| self.walk(&path[..len]).err());
@@ -148,6 +156,8 @@ impl SourceFile {
         }
     }
 
+    /// Validates the document. If the key path `stop_at` exists, fails there on purpose: the error then has that key's
+    /// line number.
     fn walk(&self, stop_at: &[String]) -> Result<(), serde_yaml_ng::Error> {
         let walk = Walk {
             stop_at,
@@ -158,14 +168,14 @@ impl SourceFile {
     }
 }
 
-fn too_large() -> String {
+fn too_large_message() -> String {
     format!(
         "a cluster file may have {} MiB and {MAX_VALUES} values, and an alias counts as all that it repeats: split the file",
         MAX_BYTES >> 20
     )
 }
 
-fn too_deep() -> String {
+fn too_deep_message() -> String {
     format!(
         "a cluster file may be nested {MAX_DEPTH} levels deep: check its brackets and indentation"
     )
@@ -190,10 +200,10 @@ struct ExpandedSize {
     bytes: Cell<usize>,
 }
 
-fn add_within<E: Error>(sum: &Cell<usize>, more: usize, limit: usize) -> Result<(), E> {
+fn add_or_fail_over_limit<E: Error>(sum: &Cell<usize>, more: usize, limit: usize) -> Result<(), E> {
     sum.set(sum.get() + more);
     if sum.get() > limit {
-        return Err(E::custom(too_large()));
+        return Err(E::custom(too_large_message()));
     }
     Ok(())
 }
@@ -228,9 +238,9 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         if self.depth > MAX_DEPTH {
-            return Err(D::Error::custom(too_deep()));
+            return Err(D::Error::custom(too_deep_message()));
         }
-        add_within(&self.size.values, 1, MAX_VALUES)?;
+        add_or_fail_over_limit(&self.size.values, 1, MAX_VALUES)?;
         deserializer.deserialize_any(self)
     }
 }
@@ -253,7 +263,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     accept!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128, visit_f64: f64);
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        add_within(&self.size.bytes, text.len(), MAX_BYTES)
+        add_or_fail_over_limit(&self.size.bytes, text.len(), MAX_BYTES)
     }
 
     fn visit_none<E: Error>(self) -> Result<(), E> {
@@ -285,7 +295,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
             forbidden_keys.insert(key.clone());
         }
         while let Some(key) = map.next_key_seed(UniqueKey(&forbidden_keys))? {
-            add_within(&self.size.bytes, key.len(), MAX_BYTES)?;
+            add_or_fail_over_limit(&self.size.bytes, key.len(), MAX_BYTES)?;
             map.next_value_seed(self.child(&key))?;
             forbidden_keys.insert(key);
         }

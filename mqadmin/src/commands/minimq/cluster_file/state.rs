@@ -1,6 +1,6 @@
 //! Reads the current topics, groups, filters, users and quotas from the master of each broker set (a master and its
-//! slaves). `mqadmin export` prints this state; `diff` and `apply` compare it with a cluster file. The catalog, if the
-//! cluster has one, is its cluster-wide store of settings.
+//! slaves). `mqadmin export` prints this state; `diff` and `apply` compare it with a cluster file, the YAML description
+//! of the desired state. The catalog, if the cluster has one, is its cluster-wide store of settings.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,8 @@ pub(super) struct SetState {
     pub(super) groups: BTreeMap<String, FullGroup>,
     pub(super) filters: DeployedFilters,
     pub(super) access: AccessState,
-    /// The limit for a topic's `reserve.time`. `None` if the broker has an archive, or its settings cannot be read.
+    /// The upper limit for a topic's retention time (`reserve.time`). `None` if the broker has an archive (tiered
+    /// storage), or its settings cannot be read.
     pub(super) max_retention_hours: Option<i64>,
 }
 
@@ -89,16 +90,16 @@ impl ClusterState {
                 .filter(|(_, set)| set.master().is_none() && !set.is_retired()),
         );
         // Return early if no set is down.
-        let Some(template) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
+        let Some(running_set) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
             return Ok(());
         };
-        let names = Vec::from_iter(
+        let topic_names = Vec::from_iter(
             file.topics
                 .keys()
                 .chain(file.groups.values().flat_map(|group| group.filters.keys())),
         );
         let catalog_topics: Vec<_> = cx
-            .map_concurrently(&names, |name| in_catalog(cx, catalog, name))
+            .map_concurrently(&topic_names, |name| in_catalog(cx, catalog, name))
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
@@ -106,18 +107,18 @@ impl ClusterState {
             let topics = catalog_topics
                 .iter()
                 .flatten()
-                .filter_map(|copies| copies.get(set));
+                .filter_map(|topic_by_set| topic_by_set.get(set));
             self.sets.push(SetState {
                 master: BrokerAddress {
                     broker_name: set.clone(),
                     addr: String::new(),
-                    ..template.master.clone()
+                    ..running_set.master.clone()
                 },
                 topics: topics
                     .map(|topic| (topic.topic_name.clone(), topic.clone()))
                     .collect(),
                 max_retention_hours: None,
-                ..template.clone()
+                ..running_set.clone()
             });
         }
         Ok(())
@@ -129,6 +130,7 @@ impl SetState {
         self.master.addr.is_empty()
     }
 
+    /// The filter that is attached to `group` for `topic`, with its settings.
     pub(super) fn attachment(&self, group: &str, topic: &str) -> Option<&FilterAttachment> {
         let mut all = self
             .filters
@@ -139,13 +141,14 @@ impl SetState {
     }
 }
 
-/// Reads everything, or what `file` needs: an account may lack the rights for the rest.
+/// Reads the cluster's state. With a `file`, reads only the kinds of resources that it needs, because the account may
+/// lack the rights for the others.
 pub(super) async fn read(
     cx: &Context,
     cluster: Option<&str>,
     file: Option<&ClusterFile>,
 ) -> Result<ClusterState, Failure> {
-    let mut masters = masters(cx, cluster).await?;
+    let mut masters = masters_of_one_cluster(cx, cluster).await?;
     let catalog = Target::of_cluster(masters.first().map(|master| &*master.cluster))
         .catalog(cx)
         .await?;
@@ -158,8 +161,8 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // For `diff` and `apply`, a set that is down does not count as unreached: it gets the changes from the catalog
-        // later.
+        // `cx.reach` records the servers that could not be reached, which fail the check below. For `diff` and `apply`,
+        // exempt the catalog's sets: one that is down gets the changes from the catalog later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }
@@ -201,7 +204,10 @@ pub(super) async fn read(
     Ok(state)
 }
 
-async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<BrokerAddress>, Failure> {
+async fn masters_of_one_cluster(
+    cx: &Context,
+    cluster: Option<&str>,
+) -> Result<Vec<BrokerAddress>, Failure> {
     let masters = cx.masters(cluster).await?;
     let mut clusters = Vec::from_iter(masters.iter().map(|master| &*master.cluster));
     clusters.dedup();

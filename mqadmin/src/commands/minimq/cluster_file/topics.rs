@@ -1,6 +1,10 @@
 //! Plans the changes that make each broker set (a master and its slaves) match the `topics` section of a cluster file,
-//! the YAML that `mqadmin apply` reads. Also reports changes that may lose messages, and keeps the name servers'
-//! configuration of ordered topics up to date.
+//! the YAML that `mqadmin apply` reads. Also reports changes that may lose messages (*risks*).
+//!
+//! - An ordered topic's *order configuration* is its queue count at each set, stored at the name servers.
+//! - The *catalog* is the optional cluster-wide store of settings. It decides which sets have a topic.
+//! - A set is *active* if it takes new topics. A topic is *leaving* a set once its write queues have been moved
+//!   elsewhere.
 
 use std::slice;
 use std::sync::Arc;
@@ -41,11 +45,11 @@ pub(super) async fn plan(
         &entry.attributes,
     );
     // A set that lacks the topic starts from another set's configuration.
-    let template = sets.iter().find_map(|set| set.topics.get(name));
+    let existing_config = sets.iter().find_map(|set| set.topics.get(name));
     let mut planned = PlannedConfigs::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
-    // The catalog (the cluster-wide store of settings) does not manage system, retry and dead-letter topics.
+    // Ignore the catalog for the topics that it does not manage: system, retry and dead-letter topics.
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
     // The risk check identifies a set by its name with a catalog, and by its master's address without one.
     let id_of = |set: &SetState| match catalog {
@@ -54,7 +58,7 @@ pub(super) async fn plan(
     };
     let mut chosen = chosen_sets(plan, state, name, entry);
     if entry.sets.is_none()
-        && template.is_some()
+        && existing_config.is_some()
         && chosen.iter().any(|set| !set.topics.contains_key(name))
         && let Some(catalog) = catalog
         && cx
@@ -63,8 +67,8 @@ pub(super) async fn plan(
             .await?
             .is_some()
     {
-        // The catalog already has the topic and the file names no sets, so keep the topic where it is. Applying the
-        // file again must not undo a resize, nor move message keys to a newly added set.
+        // The file names no sets, which normally means all of them. But the catalog already has the topic on only some
+        // sets, so leave it there. Adding sets could undo an operator's resize, or map message keys to other queues.
         chosen.retain(|set| set.topics.contains_key(name));
         cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
     }
@@ -74,7 +78,7 @@ pub(super) async fn plan(
             entry,
             &attributes,
             before
-                .or(template)
+                .or(existing_config)
                 .cloned()
                 .unwrap_or_else(|| new_topic(name).into()),
         );
@@ -84,10 +88,12 @@ pub(super) async fn plan(
         {
             plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
         }
-        // A topic is "leaving" a set after a drain or resize has moved its write queues elsewhere. Keep those queues as
-        // they are, unless the file names the set and the set is active (takes new topics).
-        let is_named = entry.sets.is_some() && state.is_active(set);
-        if let Some(before) = before.filter(|_| !is_named && state.is_topic_leaving(set, name)) {
+        // If the topic is leaving this set, do not give it write queues here again, unless the file names the set
+        // explicitly and the set is active.
+        let is_explicitly_requested = entry.sets.is_some() && state.is_active(set);
+        if let Some(before) =
+            before.filter(|_| !is_explicitly_requested && state.is_topic_leaving(set, name))
+        {
             let queues = Arc::make_mut(&mut after.base);
             queues.read_queue_nums = before.read_queue_nums;
             queues.write_queue_nums = 0;
@@ -118,13 +124,13 @@ pub(super) async fn plan(
         );
     }
     // Check the risks across all sets. If an ordered topic's queues change, `apply` resizes it with its sends paused.
-    let copies = sets
+    let current_configs = sets
         .iter()
         .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
     let change = TopicPlan {
         name,
         catalog,
-        before: &copies.collect(),
+        before: &current_configs.collect(),
         after: &planned,
         hours: attributes
             .get("reserve.time")
@@ -137,7 +143,7 @@ pub(super) async fn plan(
         }
     }
     // Even if the file omits `order`, an existing topic's order configuration must follow its queue counts.
-    if entry.order.is_some() || template.is_some() && is_resized {
+    if entry.order.is_some() || existing_config.is_some() && is_resized {
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
@@ -177,7 +183,7 @@ fn chosen_sets<'s>(
 }
 
 fn validate_entry(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic) {
-    plan.check(&["topics", name], name::check_topic(name));
+    plan.ok_or_add_error(&["topics", name], name::check_topic(name));
     if sets
         .iter()
         .any(|set| is_broker_topic(name, slice::from_ref(&set.master)))
@@ -224,8 +230,8 @@ fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     }
 }
 
-/// Plans the topic's order configuration (its queue count at each set, stored at the name servers) to match
-/// `write_queues`. The counts of other sets are kept.
+/// Plans the topic's order configuration to match `write_queues`. The counts of other sets are kept. `requested_order`
+/// turns the configuration on or off; with `None`, it is updated only if it exists.
 async fn plan_order(
     cx: &Context,
     plan: &mut Plan,

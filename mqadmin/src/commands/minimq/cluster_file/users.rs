@@ -14,6 +14,8 @@ use crate::connection::context::Context;
 use crate::operations::topics::signed_changes;
 use crate::queries::settings::{Settings, of_attributes, of_user, policy_type};
 
+/// Plans one user of the file, with its policies, at each set. The file holds no password, only the name of an
+/// environment variable that has it.
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {
     if let Some(set) = sets.iter().find(|set| !set.access.authentication_enabled) {
         return plan.add_error(
@@ -22,9 +24,9 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         );
     }
     let set_with_user = sets.iter().find(|set| set.access.users.contains_key(name));
-    let variable = entry.password_variable.as_ref();
-    let password = variable.and_then(|variable| std::env::var(variable).ok());
-    if let Some(variable) = variable.filter(|_| password.is_none()) {
+    let password_variable = entry.password_variable.as_ref();
+    let password = password_variable.and_then(|variable| std::env::var(variable).ok());
+    if let Some(variable) = password_variable.filter(|_| password.is_none()) {
         cx.reach.warn(format!(
             "{variable} is not set, so user {name} keeps its password"
         ));
@@ -39,7 +41,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         user.user_type = entry.user_type.clone().or(user.user_type);
         user.user_status = entry.user_status.clone().or(user.user_status);
         user.password = password.clone().or(user.password);
-        if let Some(scratch_users) = plan_user(plan, set, user, variable) {
+        if let Some(scratch_users) = plan_user(plan, set, user, password_variable) {
             plan_policies(plan, set, base, name, entry, scratch_users);
         }
     }
@@ -51,7 +53,7 @@ fn plan_user(
     plan: &mut Plan,
     set: &SetState,
     user: UserInfo,
-    variable: Option<&String>,
+    password_variable: Option<&String>,
 ) -> Option<Users> {
     let name = &user.username;
     let before = set.access.users.get(name);
@@ -61,9 +63,10 @@ fn plan_user(
             &path,
             format!(
                 "a new user needs a password: set {}",
-                variable.map_or("this key", String::as_str)
+                password_variable.map_or("this key", String::as_str)
             ),
         ),
+        // The user exists, but the broker has withheld its password, as it does from callers that are not Super users.
         (Some(before), Some(_)) if before.password.is_none() => {
             plan.add_error(&path, "only a Super user can compare passwords")
         }
@@ -76,7 +79,7 @@ fn plan_user(
     with_password
         .password
         .get_or_insert_with(|| "unknown".to_owned());
-    plan.check(&["users", name], scratch_users.create(&with_password, true))?;
+    plan.ok_or_add_error(&["users", name], scratch_users.create(&with_password, true))?;
     let mut after = scratch_users.get(name).ok()??;
     let mut old = before.map(of_user);
     let mut new = of_user(&after);
@@ -112,7 +115,7 @@ fn plan_policies(
     // Validate each entry alone first, so that an error points to its line in the file.
     for (index, policy) in entry.policies.iter().enumerate() {
         acl.policies = vec![policy_info(policy)];
-        plan.check(
+        plan.ok_or_add_error(
             &["users", name, "policies", &index.to_string(), "resource"],
             scratch_users.clone().merge_acl(&acl),
         );
@@ -129,7 +132,7 @@ fn plan_policies(
         .chain([&acl])
         .filter(|part| !part.policies.is_empty())
     {
-        plan.check(&["users", name, "policies"], scratch_users.merge_acl(part));
+        plan.ok_or_add_error(&["users", name, "policies"], scratch_users.merge_acl(part));
     }
     if let Ok(Some(after)) = scratch_users.acl(&acl.subject) {
         let before = set.access.acls.get(&acl.subject).map(policy_settings);
@@ -185,7 +188,8 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             let Some(changes) = signed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
-            // With an ACL file, the account may be defined there, so its name is not checked.
+            // Report a quota for an unknown user. Skip this check if the set also has a `plain_acl.yml`, which may
+            // define the account.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)
