@@ -246,7 +246,7 @@ fn execute(
         .build()
         .map_err(|error| Failure::io("cannot start", error))?;
     let outcome = runtime.block_on(async {
-        let tls = TlsKeys::of(&common)?;
+        let tls = TlsKeys::from_args(&common)?;
         let cx = Context::connect(common, &tls).await?;
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
@@ -260,7 +260,7 @@ fn execute(
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
             // A topic also has no route while all its broker sets are down. Look for sets that are down, which records
             // them as unreached. An error here would add nothing to the command's own.
-            let _ = cx.expect_all_sets(Needs::AnyMember).await;
+            let _ = cx.record_all_unreached_sets(Needs::AnyMember).await;
         }
         // Print the unreached sets here: a command that has failed has no report to list them.
         let unreached = cx.reach.take_unreached();

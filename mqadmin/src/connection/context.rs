@@ -1,7 +1,9 @@
 //! `Context`, which every `mqadmin` command receives: the cluster client, the common options and the output format,
 //! with helpers that list brokers and query many servers concurrently.
 //!
-//! A broker set is a master and its slaves. Exit status 4 means that a command reached only part of the cluster.
+//! A broker *set* is a master (id 0) and its slaves. A set that a command needs but cannot use is recorded in `reach`
+//! as *unreached*. The command then reports it and exits with status 4, which means that it covered only part of the
+//! cluster.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -42,7 +44,8 @@ pub(crate) struct Context {
     /// Collects warnings and unreachable broker sets, which are reported when the command ends.
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
-    /// A list of clusters that was fetched just before the command. Only its first lookup uses the list, so that later ones see changes.
+    /// The brokers by cluster, as fetched just before the command. Only the command's first lookup uses this copy, so
+    /// that later ones see changes.
     pub(crate) prefetched_clusters: Rc<RefCell<Option<ClusterInfo>>>,
 }
 
@@ -73,9 +76,9 @@ impl Context {
         Ok(Self::new(builder.build().await?, Rc::new(common)))
     }
 
-    /// Queries the name servers once before a command connects to an explicit address, such as that of `-b`. The client
-    /// thereby learns whether it goes through a gateway, and which brokers belong to the cluster. Errors are ignored,
-    /// because the command may need no name server.
+    /// Queries the name servers once before a command connects to an explicit broker address (option `-b`). From the
+    /// answer, the client learns whether it has to connect through a proxy, and which brokers belong to the cluster.
+    /// Errors are ignored, because the command may need no name server.
     pub(crate) async fn discover(&self) -> Option<ClusterInfo> {
         given_name_servers(&self.common)?;
         self.admin.cluster_info().await.ok()
@@ -135,7 +138,8 @@ impl Context {
         self.admin.clone().timeout(timeout)
     }
 
-    /// Whether text output goes to a terminal. Scripts rely on the format of all other output.
+    /// Whether text output goes to a terminal. Only then may a command adapt its layout, since scripts parse the other
+    /// output.
     pub(crate) fn is_on_terminal(&self) -> bool {
         self.form == OutputFormat::Text && std::io::stdout().is_terminal()
     }
@@ -235,8 +239,9 @@ impl Context {
         (successes, failures)
     }
 
+    /// Fetches the clusters, their brokers and their catalogs (cluster-wide settings) from the name servers.
     pub(crate) async fn topology(&self) -> Result<Topology, Error> {
-        // A later lookup must not return an older list than this one.
+        // Discard the prefetched copy, so that no later lookup returns older data than this one.
         self.prefetched_clusters.take();
         Topology::read(&self.admin).await
     }
@@ -289,24 +294,24 @@ impl Context {
 
     /// Makes the command exit with status 4 if any set lacks the kind of broker that `needs` names. For commands that
     /// choose their brokers in another way.
-    pub(crate) async fn expect_all_sets(&self, needs: Needs) -> Result<(), Failure> {
+    pub(crate) async fn record_all_unreached_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
 
     /// Makes the command exit with status 4 if a set of this topic's clusters is down, because that set may have the
     /// topic.
-    pub(crate) async fn expect_sets_of(&self, topic: &str) -> Result<(), Failure> {
-        let routed = match self.admin.topic_route(topic).await {
+    pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
+        let sets_in_route = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),
             route => route?.data.broker_datas.clone(),
         };
         let topology = self.topology().await?;
         // A topic has no route once all its sets are down, so every cluster must be checked.
-        if routed.is_empty() {
+        if sets_in_route.is_empty() {
             self.reach
                 .record_unavailable_sets(&topology.info, None, Needs::AnyMember);
         }
-        for set in &routed {
+        for set in &sets_in_route {
             self.reach.record_unavailable_sets(
                 &topology.info,
                 set.cluster.as_deref(),
@@ -316,11 +321,11 @@ impl Context {
         // A running set can also be missing from the route because it has not joined the catalog (the cluster-wide
         // store of settings), so ask the masters of the sets that the route omits.
         let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
-        let others = sets
-            .filter(|(name, _)| routed.iter().all(|set| set.broker_name != **name))
+        let omitted_sets = sets
+            .filter(|(name, _)| sets_in_route.iter().all(|set| set.broker_name != **name))
             .filter_map(|(name, set)| Some((name, set.master()?)));
-        let others = Vec::from_iter(others);
-        self.map_concurrently(&others, |(set, master)| {
+        let omitted_sets = Vec::from_iter(omitted_sets);
+        self.map_concurrently(&omitted_sets, |(set, master)| {
             self.record_if_outside_catalog(set, master, topic)
         })
         .await;

@@ -1,5 +1,6 @@
-//! Finds the account with which `mqadmin` signs requests. It comes from options, the environment, a saved context, or a
-//! file in the format of RocketMQ's `conf/tools.yml`. Secrets are never printed.
+//! Finds the account with which `mqadmin` signs requests. It comes from options, the environment, a saved *context* (a
+//! named connection profile, as in kubectl), or a file in the format of RocketMQ's `conf/tools.yml`. Secrets are never
+//! printed.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,7 @@ struct ToolsFile {
 /// Finds the account: from the options or the environment, else from the saved context, else from
 /// `$ROCKETMQ_HOME/conf/tools.yml`.
 pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
-    let account = match given(args)?.or_else(|| args.saved.as_ref()?.account.clone()) {
+    let account = match explicit_account(args)?.or_else(|| args.saved.as_ref()?.account.clone()) {
         None => from_file(None)?,
         account => account,
     };
@@ -35,8 +36,8 @@ pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
     }))
 }
 
-/// The account of the options or the environment.
-pub(crate) fn given(args: &CommonArgs) -> Result<Option<Account>, Failure> {
+/// The account given explicitly: by the key options, their environment variables, or the file named by `--credentials`.
+pub(crate) fn explicit_account(args: &CommonArgs) -> Result<Option<Account>, Failure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let access = args
         .own_access_key
@@ -66,7 +67,7 @@ pub(crate) fn given(args: &CommonArgs) -> Result<Option<Account>, Failure> {
     }
 }
 
-/// The password of this user, as `--credentials` would read it from the file.
+/// Reads `user`'s password (secret key) from a credentials file, in the same way as `--credentials` does.
 ///
 /// # Errors
 /// The file is unreadable, or has no account of this user.
@@ -117,7 +118,8 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     }
 }
 
-/// Reads three keys and ignores the rest of the file. Values that look like numbers remain texts.
+/// Reads the three keys line by line, and ignores the rest of the file. Unlike a YAML parser, this keeps a value that
+/// looks like a number as text.
 fn parse_tools_file(text: &str) -> ToolsFile {
     let mut file = ToolsFile::default();
     for line in text.split(['\r', '\n']) {

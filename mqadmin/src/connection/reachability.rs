@@ -1,6 +1,6 @@
-//! Collects the broker sets (each a master and its slaves) that a command targets but does not reach, and the warnings
-//! of operations. Unreached sets are recorded where brokers are chosen, and are added to the result centrally, so that
-//! no command can forget to report them.
+//! `Reach` collects, while an mqadmin command runs, its warnings and the broker sets (each a master and its slaves)
+//! that it targets but cannot reach. The code that selects brokers records them here, and the command runner adds them
+//! to the result. So no command can forget to report them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub(crate) enum Needs {
 #[derive(Default)]
 pub(crate) struct Reach {
     /// The set name of each broker address.
-    sets: RefCell<BTreeMap<String, String>>,
+    set_by_address: RefCell<BTreeMap<String, String>>,
     /// Why each unreached set was not reached, by set name.
     unreached: RefCell<BTreeMap<String, String>>,
     /// The advice for an unreached set, if simply repeating the command would do harm.
@@ -28,8 +28,8 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
-    /// Sets the command to suggest for unreached sets, where the original would mean something else when run later.
-    /// Call this before brokers are chosen.
+    /// Sets the command to suggest for unreached sets, instead of "repeat the command". Needed if the original would
+    /// mean something else later, as with a time relative to now. Call this before brokers are selected.
     pub(crate) fn set_retry_command(&self, command: &str) {
         self.retry_advice
             .replace(Some(format!("Run `mqadmin {command}`")));
@@ -68,7 +68,8 @@ impl Reach {
                 .broker_addrs
                 .values()
                 .map(|addr| (addr.clone(), name.clone()));
-            self.sets.borrow_mut().extend(addrs);
+            self.set_by_address.borrow_mut().extend(addrs);
+            // The master has broker id 0.
             if needs == Needs::Master && !set.broker_addrs.contains_key(&0) {
                 self.record_unreached(
                     name,
@@ -80,13 +81,13 @@ impl Reach {
 
     /// Records the set of a broker that did not answer, if the command targets that set.
     pub(crate) fn record_unanswered(&self, addr: &str) {
-        if let Some(set) = self.sets.borrow().get(addr) {
+        if let Some(set) = self.set_by_address.borrow().get(addr) {
             self.record_unreached(set, &format!("{addr} does not answer"));
         }
     }
 
-    /// Stops reporting these sets. Used when they will get the change from the cluster's catalog, so that the command
-    /// need not be repeated.
+    /// Stops reporting these sets. Used when the change is stored in the cluster-wide settings at the name servers,
+    /// from which the sets will get it when they are back.
     pub(crate) fn forget<'s>(&self, sets: impl Iterator<Item = &'s String>) {
         for set in sets {
             self.unreached.borrow_mut().remove(set);
@@ -99,7 +100,7 @@ impl Reach {
             .insert(set.to_owned(), reason.to_owned());
     }
 
-    /// The failure of a request to this address, with the name of its set.
+    /// Describes a failed request to `addr`, prefixed with the name of that broker's set.
     pub(crate) fn describe(&self, addr: &str, failure: &Failure) -> String {
         let mut text = failure.describe_at(addr);
         if let Some(retry_advice) = self
@@ -110,7 +111,7 @@ impl Reach {
         {
             text = format!("{text}. {retry_advice} when it answers");
         }
-        match self.sets.borrow().get(addr) {
+        match self.set_by_address.borrow().get(addr) {
             Some(set) => format!("{set}: {text}"),
             None => text,
         }

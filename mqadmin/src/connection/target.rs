@@ -1,7 +1,7 @@
 //! Resolves a command's `-b` (broker) and `-c` (cluster) options to broker addresses.
 //!
-//! A broker set is a master and its slaves. If the cluster has a catalog (a cluster-wide store of settings), a change
-//! goes to a single master, the proposer, instead of to every set.
+//! A broker *set* is a master and its slaves. If the cluster has a *catalog* (a cluster-wide store of settings), a
+//! change is not sent to every set. It goes to one master, the *proposer*, which submits it to the catalog.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +27,12 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// The help of `-b` where the target may be left out.
+    /// The help text of `-b` for commands whose target is optional.
     pub(crate) const BROKER_OR_ALL: &str = "The broker, name or host:port; without -b and -c: all";
-    /// The help of `-c` where slaves are meant too.
+    /// The help text of `-c` for commands that also address slaves.
     pub(crate) const WITH_SLAVES: &str = "All brokers of this cluster, with slaves";
 
-    /// A cluster, or no target.
+    /// Targets `cluster`. With `None`, the target counts as not given.
     pub(crate) fn of_cluster(cluster: Option<&str>) -> Self {
         Self {
             broker: None,
@@ -55,7 +55,7 @@ impl Target {
 
     /// This target if it is given, and otherwise the only cluster.
     pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
-        // Catch a habit from Kafka's tools, which take settings with -c.
+        // Users of Kafka's tools may pass a setting as `-c key=value`. Point them to `--set`.
         if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
             return Err(Failure::Usage(format!(
                 "-c names a cluster: use --set {setting}"
@@ -86,8 +86,8 @@ impl Target {
         Ok(brokers.map(|broker| broker.addr).collect())
     }
 
-    /// The catalog that the target follows, if any. If the target names a set with a master, that master becomes the
-    /// proposer.
+    /// The catalog that manages the target's settings, if any. With `-b`, the master of that broker's set becomes the
+    /// proposer, if the set has one.
     pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
         if let Some(cluster) = &self.cluster {
             return Ok(cx.topology().await?.catalog_of(cluster).cloned());
@@ -95,8 +95,8 @@ impl Target {
         let Some(broker) = &self.broker else {
             return Ok(None);
         };
-        // Errors are ignored for a broker given by its address: it needs no name server, and forwards a change to the
-        // catalog by itself.
+        // A broker given as host:port must stay usable without a name server, so errors count as "no catalog". That is
+        // safe: if there is one, the broker forwards the change to it.
         let topology = if broker.contains(':') {
             match cx.admin.catalog_standing(broker).await {
                 Ok(report) if report.standing == CatalogMembership::Member => {
@@ -162,10 +162,15 @@ impl Target {
     }
 
     /// One address for each broker set that has the topic, within the target if there is one.
-    pub(crate) async fn serving(&self, cx: &Context, topic: &str) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn brokers_with_topic(
+        &self,
+        cx: &Context,
+        topic: &str,
+    ) -> Result<Vec<String>, Failure> {
         if !self.is_given() {
-            // Record the sets that are down, and so may be missing from the topic's route.
-            cx.expect_sets_of(topic).await?;
+            // A set that is down is missing from the route, but may have the topic. Make the command report an
+            // incomplete result in that case.
+            cx.record_unreached_sets_of_topic(topic).await?;
         }
         let sets = SetFilter::of_cluster(cx, self.cluster.as_deref()).await?;
         let mut brokers = cx.admin.brokers_of(topic).await?;
@@ -189,8 +194,8 @@ pub(crate) fn lacks_topic(topic: &str) -> Failure {
     ))
 }
 
-/// The cluster that is given, or else the only one.
-/// Clusters that are down count too, so that an outage does not redirect a command.
+/// Returns `given`, or else the name of the only cluster. Clusters that are down count too: otherwise a command meant
+/// for a cluster that is down would silently go to the remaining one.
 pub(crate) async fn cluster_or_only(cx: &Context, given: Option<&str>) -> Result<String, Failure> {
     if let Some(cluster) = given {
         return Ok(cluster.to_owned());
@@ -206,7 +211,8 @@ pub(crate) async fn cluster_or_only(cx: &Context, given: Option<&str>) -> Result
     }
 }
 
-/// The master of the only broker set, or else a slave. Sets that are down count too.
+/// The address of the only set's master, or of a slave if it has none. Fails if there are several sets, counting those
+/// that are down.
 pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> {
     let info = cx.topology().await?.info;
     match Vec::from_iter(
@@ -226,7 +232,7 @@ pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> 
     }
 }
 
-/// The broker sets to which an answer is narrowed.
+/// The broker sets to which a command's output is restricted.
 pub(crate) enum SetFilter {
     All,
     Named(BTreeSet<String>),

@@ -1,5 +1,6 @@
-//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration, and come from the
-//! options, the file of `--tls-config`, a saved context or the environment.
+//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. In order of precedence,
+//! they come from the command-line options, the file of `--tls-config` or else a saved context (a named connection
+//! profile), and environment variables.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -29,7 +30,7 @@ const CHOICES: &[(&str, &[&str])] = &[
 pub(crate) struct TlsKeys(pub(crate) HashMap<String, String>);
 
 impl TlsKeys {
-    pub(crate) fn of(args: &CommonArgs) -> Result<Self, Failure> {
+    pub(crate) fn from_args(args: &CommonArgs) -> Result<Self, Failure> {
         let mut keys = HashMap::new();
         let path = args.tls_config.as_ref();
         if let Some(path) = path {
@@ -57,13 +58,13 @@ impl TlsKeys {
             keys.insert("tls.enable".to_owned(), "true".to_owned());
         }
         let mut keys = Self(keys);
-        keys.check_choices()?;
+        keys.validate_and_normalize()?;
         Ok(keys)
     }
 
     /// Validates and normalizes the values of the `CHOICES` keys. A misspelt value would otherwise silently turn off
     /// encryption or a check.
-    fn check_choices(&mut self) -> Result<(), Failure> {
+    fn validate_and_normalize(&mut self) -> Result<(), Failure> {
         for (key, choices) in CHOICES {
             let Some(value) = self.get(key).filter(|value| !value.is_empty()) else {
                 continue;
@@ -85,17 +86,18 @@ impl TlsKeys {
         Ok(())
     }
 
+    /// The value of a key, falling back to its environment variable.
     pub(crate) fn get(&self, key: &str) -> Option<String> {
-        let given = |key: &str| {
+        let configured = |key: &str| {
             self.0
                 .get(key)
                 .cloned()
                 .or_else(|| std::env::var(environment_name(key)).ok())
         };
         // As for servers, test mode is on by default unless a certificate is configured.
-        given(key).or_else(|| {
+        configured(key).or_else(|| {
             (key == "tls.test.mode.enable")
-                .then(|| given("tls.server.certPath").is_none().to_string())
+                .then(|| configured("tls.server.certPath").is_none().to_string())
         })
     }
 
@@ -130,6 +132,8 @@ impl TlsKeys {
         Ok(keys)
     }
 
+    /// The client settings, built as for a server's outgoing connections: unset `tls.client` keys fall back to the
+    /// `tls.server` keys.
     pub(crate) fn client(&self) -> ClientTls {
         ClientTls::of_server(|key| self.get(key))
     }

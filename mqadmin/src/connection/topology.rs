@@ -12,12 +12,13 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 pub(crate) struct Topology {
-    /// The registered brokers. The lists of each cluster's sets include sets that are down, unless they are retired.
+    /// The registered brokers. Each cluster's list of sets also has those that are down, unless an operator has retired
+    /// (removed) them.
     pub(crate) info: ClusterInfo,
     pub(crate) catalogs: Vec<CatalogView>,
 }
 
-/// A cluster of which at least one master follows a catalog.
+/// What is known of the catalog of one cluster in which at least one master has joined it.
 #[derive(Clone)]
 pub(crate) struct CatalogView {
     pub(crate) cluster: String,
@@ -30,7 +31,7 @@ pub(crate) struct CatalogView {
 pub(crate) struct SetView {
     /// `None` for a running set that has not joined the catalog.
     pub(crate) state: Option<SetState>,
-    /// Addresses by `brokerId`.
+    /// Addresses by `brokerId`. The master has id 0.
     pub(crate) brokers: BTreeMap<i64, String>,
 }
 
@@ -41,8 +42,7 @@ impl Topology {
         for cluster in clusters {
             catalogs.extend(CatalogView::read(admin, &info, cluster).await);
         }
-        // Add each catalog's sets to its cluster's list. Drop the retired ones (taken out of use by an operator),
-        // unless they still have a master.
+        // Add each catalog's sets to its cluster's list. Drop the retired ones, unless they still have a master.
         for catalog in &catalogs {
             let names = info
                 .cluster_addr_table
@@ -74,8 +74,9 @@ impl Topology {
 }
 
 impl CatalogView {
-    /// Asks all masters concurrently, and takes the first answer from a healthy member of the catalog, so that an
-    /// unreachable master causes no delay.
+    /// Asks all masters concurrently for their membership in the catalog (their "standing") and its list of sets. Takes
+    /// the first answer from a healthy member, so that an unreachable master causes no delay. `None` if no member
+    /// answers.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
             |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);
@@ -122,8 +123,8 @@ impl CatalogView {
         })
     }
 
-    /// Chooses the master to send a change to. Prefers a master of these sets, because a broker validates a topic
-    /// against its own configuration and archive.
+    /// Chooses the master to send a topic's change to. Prefers a master of `sets`, because the broker that gets the
+    /// change validates it against its own configuration.
     pub(crate) fn proposer_among<'s>(&self, sets: impl IntoIterator<Item = &'s str>) -> &str {
         let masters = sets.into_iter().filter_map(|set| self.master_of(set));
         // `false` sorts first, so the current proposer wins if it is among these masters.

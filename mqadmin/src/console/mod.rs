@@ -150,7 +150,7 @@ async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
         args.port.unwrap_or(DEFAULT_PORT),
         args.port.is_none(),
     )?;
-    let acceptor = acceptor(&TlsKeys::of(&cx.common)?)?;
+    let acceptor = acceptor(&TlsKeys::from_args(&cx.common)?)?;
     let address = base_url(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
     if guard.account.is_some() {

@@ -167,7 +167,10 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
     };
     let cx = &Context::new(cx.client.clone(), common.into());
     requested.apply(cx).await?;
-    let brokers = requested.target.serving(cx, requested.topic).await?;
+    let brokers = requested
+        .target
+        .brokers_with_topic(cx, requested.topic)
+        .await?;
     let change = requested.attribute_change();
     let previews = cx.map_concurrently(&brokers, |addr| {
         cx.admin.preview_attributes(addr, requested.topic, &change)

@@ -34,7 +34,8 @@ pub(crate) async fn handle(
     selection: &Selection,
     handling: Handling,
 ) -> Result<Handled, Failure> {
-    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
+        .await?;
     // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
     let dead_letters = DeadLetters::of(cx, group).await?;
     let (bar, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());

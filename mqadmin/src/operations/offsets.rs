@@ -67,7 +67,7 @@ impl<'r> Reset<'r> {
         } else {
             format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")
         });
-        let addrs = target.serving(cx, topic).await?;
+        let addrs = target.brokers_with_topic(cx, topic).await?;
         let (done, mut failures) = cx
             .fan_out(&addrs, |addr| async move {
                 let answer = if for_cpp {

@@ -196,7 +196,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     }
     let mut output = Output::from_args(args, cx.form)?;
     // Mark the result as incomplete if brokers that may have the topic are down.
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     for queue_data in route
         .data

@@ -125,7 +125,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             return Err(Failure::Usage(why.to_owned()));
         }
         // Brokers that are down may have dead letters too. This makes the command report them, and exit as incomplete.
-        cx.expect_all_sets(Needs::AnyMember).await?;
+        cx.record_all_unreached_sets(Needs::AnyMember).await?;
         let (counts, failures) = counts(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
             ("#Group", "group", |(group, _)| plain_cell(&**group)),
@@ -135,7 +135,8 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             .columns(&counts, columns)
             .with_failures(failures));
     };
-    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
+        .await?;
     let unhandled = DeadLetters::of(cx, group).await?;
     // Read one more than `max`, to learn whether the list is truncated.
     let mut letters = unhandled
@@ -155,7 +156,8 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
 /// Prints the oldest of the selected dead letters with their bodies and properties.
 pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     let group = &args.group;
-    cx.expect_sets_of(&name::dlq_topic(group)).await?;
+    cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
+        .await?;
     let unhandled = DeadLetters::of(cx, group).await?;
     let selection = &args.selection;
     let mut letters = unhandled

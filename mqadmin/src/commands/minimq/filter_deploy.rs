@@ -249,7 +249,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     let (name, path) = (&args.name, &args.module);
     let module = read_module(path)?;
     check_module(path, &module)?;
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let before = cx.admin.deployed_filters().await?;
     let progress = CompileProgress::start(name, module.len());
     let change = cx.admin.deploy_filter(name, module).await?;
@@ -312,7 +312,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     let mut attachment = requested_attachment(args)?;
     // A mistyped topic would leave the group without its filter.
     cx.admin.topic_route(topic).await?;
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     // Inherit the settings that the command line omits from the group's latest attachment.
     let before = deployed
@@ -420,7 +420,7 @@ async fn unknown_group_warning(
 
 async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let change = cx.admin.detach_filter(group, topic).await?;
     let line = format!("the filter of group {group} for {topic} is detached");
     Ok(wait_and_report_change(cx, change, &line, "repeat this command").await)
@@ -429,7 +429,7 @@ async fn detach(cx: &Context, args: &FilterDetachArgs) -> Outcome {
 async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
     let filter = &args.filter;
     let (name, version) = name_and_version(filter)?;
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let change = cx.admin.delete_filter(name, version).await?;
     Ok(wait_and_report_change(
         cx,
@@ -441,7 +441,7 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
 }
 
 async fn list_versions(cx: &Context) -> Outcome {
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     Ok(versions_table(&versions(&deployed)).with_failures(missed(&deployed.missed)))
 }
@@ -549,7 +549,7 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
 }
 
 async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome {
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     let mut rows = attachments(&deployed);
     if let Some(group) = args.group.as_deref() {

@@ -76,7 +76,7 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
         None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
     };
     // Make the command report an incomplete result if a broker that may have the topic is down.
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
     let (mut accepted_by, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
     for (addr, outcome) in outcomes {

@@ -55,7 +55,7 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
         limit => limit,
     };
     // If a broker of the topic cannot be reached, the command reports its result as incomplete.
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection: &selection,

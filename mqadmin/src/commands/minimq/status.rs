@@ -127,7 +127,7 @@ async fn most_lagging_groups(
     count: usize,
 ) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     // Make the exit status show an incomplete result if any broker set lacks a master.
-    cx.expect_all_sets(Needs::Master).await?;
+    cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
         // No master answers, which the table of brokers already shows.

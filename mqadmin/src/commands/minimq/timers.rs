@@ -93,7 +93,7 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
 pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     let max = args.max;
     // Brokers that are down may have timed messages too. This makes the command report them, and exit as incomplete.
-    cx.expect_sets_of(&args.topic).await?;
+    cx.record_unreached_sets_of_topic(&args.topic).await?;
     let (mut messages, error_lines) =
         waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
     let has_more = messages.len() > max;
@@ -114,7 +114,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     ) {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {
-            cx.expect_sets_of(topic).await?;
+            cx.record_unreached_sets_of_topic(topic).await?;
             let (messages, mut error_lines) = waiting(cx, topic, Some(key), MAX_RECALLED).await?;
             // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
             // tell whether one is missing.

@@ -184,8 +184,8 @@ fn add(cx: &Context, AddArgs { name, replace }: &AddArgs) -> Outcome {
     let saved = SavedContext {
         name: name.clone(),
         name_servers,
-        account: credentials::given(&cx.common)?,
-        tls: TlsKeys::of(&cx.common)?.to_saved()?,
+        account: credentials::explicit_account(&cx.common)?,
+        tls: TlsKeys::from_args(&cx.common)?.to_saved()?,
     };
     let account = match &saved.account {
         Some(account) => format!("with the account {}", account.access_key),

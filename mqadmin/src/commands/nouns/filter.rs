@@ -42,7 +42,7 @@ struct DescribeArgs {
 }
 
 async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome {
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);

@@ -72,10 +72,10 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         max: scan.max,
     };
     let Some(topic) = topic else {
-        cx.expect_all_sets(Needs::AnyMember).await?;
+        cx.record_all_unreached_sets(Needs::AnyMember).await?;
         return Ok(locations_report(search.run(cx).await?, selection));
     };
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     // Two kinds of lookup exist. `search.run` finds messages at any location, but not all brokers support it.
     // `search_queues` finds only those in the topic's queues. The cases are:
     // - A search by key on a terminal shows the result of `search.run`.
@@ -197,7 +197,9 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         begin_ms: range.begin_ms.unwrap_or(0),
         end_ms: range.end_ms.unwrap_or(i64::MAX),
     };
-    let addrs = Target::default().serving(cx, lookup.topic).await?;
+    let addrs = Target::default()
+        .brokers_with_topic(cx, lookup.topic)
+        .await?;
     let route = cx.admin.topic_route(lookup.topic).await?;
     let (answers, failures) = cx
         .fan_out(&addrs, async |addr| {

@@ -105,7 +105,8 @@ async fn connections_of(
     // A group's brokers are found through its retry topic. If one that may have the topic is down, mark the result as
     // incomplete.
     if broker.is_none() {
-        cx.expect_sets_of(&name::retry_topic(group)).await?;
+        cx.record_unreached_sets_of_topic(&name::retry_topic(group))
+            .await?;
     }
     all_connections(cx, group, broker).await
 }

@@ -533,7 +533,7 @@ async fn look_up(
     is_unique_key: bool,
 ) -> Result<(Vec<Delivery>, Vec<String>), Failure> {
     let addrs = Target::of_cluster(cluster)
-        .serving(cx, lookup.topic)
+        .brokers_with_topic(cx, lookup.topic)
         .await?;
     let (answers, failures) = cx
         .fan_out(&addrs, |addr| {

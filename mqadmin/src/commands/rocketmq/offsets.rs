@@ -237,7 +237,7 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
         )));
     }
     // If a broker that may have the topic is down, the command reports its result as incomplete.
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     // Called only to fail if the source group is unknown.
     cx.admin.brokers_of_group(from).await?;
     let brokers = cx.admin.brokers_of(topic).await?;

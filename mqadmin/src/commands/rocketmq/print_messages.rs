@@ -157,7 +157,7 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
     let range = args.period.checked()?;
     // Mark the result as incomplete if a broker that may have the topic is down.
-    cx.expect_sets_of(topic).await?;
+    cx.record_unreached_sets_of_topic(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
     for queue in route.readable.iter() {
@@ -284,7 +284,7 @@ async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
     let max_messages = args.max as usize;
     let queue_id = args.queue_id;
     if broker.is_none() {
-        cx.expect_sets_of(topic).await?;
+        cx.record_unreached_sets_of_topic(topic).await?;
     }
     let route = cx.admin.topic_route(topic).await?;
     let is_selected = |queue: &&MessageQueue| {

@@ -79,7 +79,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     }
     // If a broker set (a master and its slaves) that may have this group is down, the exit status marks the result as
     // incomplete.
-    cx.expect_sets_of(&name::retry_topic(group)).await?;
+    cx.record_unreached_sets_of_topic(&name::retry_topic(group))
+        .await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let topic = args.topic.as_deref();
     if let Some(topic) = topic {
@@ -196,7 +197,7 @@ struct QueueProgress<'a> {
 
 async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     let order = args.sort.unwrap_or(Order::Name);
-    cx.expect_all_sets(Needs::Master).await?;
+    cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = all_groups(cx).await?;
     order.sort(&mut groups, |row| {
         (row.clients.len() as i64, row.tps, row.diff)

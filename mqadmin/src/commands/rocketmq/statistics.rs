@@ -161,7 +161,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
         }
     };
     // The totals are incomplete if a master is missing. This makes the exit status report that.
-    cx.expect_all_sets(Needs::Master).await?;
+    cx.record_all_unreached_sets(Needs::Master).await?;
     let answers = cx
         .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
         .await;

@@ -396,7 +396,7 @@ struct RouteRow {
 
 async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
     // Make the command report an incomplete result if a set that may have the topic is down.
-    cx.expect_sets_of(&args.topic).await?;
+    cx.record_unreached_sets_of_topic(&args.topic).await?;
     let stats = cx.admin.topic_stats(&args.topic).await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let queues: Vec<_> = stats

@@ -34,7 +34,7 @@ struct TopArgs {
 /// Lists the largest topics. Includes retry, dead-letter and system topics, since they take disk space too.
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     // Make the command fail at its end if a master and all its slaves are down.
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let names = cx.admin.topics().await?;
     let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));
     let (totals, failures) = totals?;
@@ -92,7 +92,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
 /// `topicList` with stats. If the output is not a terminal, the table omits sizes and lag times (the JSON has them),
 /// and ordering by size falls back to the message count.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
-    cx.expect_all_sets(Needs::AnyMember).await?;
+    cx.record_all_unreached_sets(Needs::AnyMember).await?;
     // The overall timeout is generous, because each request has its own.
     let (mut list, mut failures) = topics(cx, names, order, Duration::from_secs(3600)).await;
     // All brokers have answered, yet some topics have no stats: name servers list all topics, while brokers report only
