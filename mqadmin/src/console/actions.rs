@@ -42,13 +42,13 @@ impl Action {
         let clusters: BTreeSet<String> =
             clusters.into_iter().map(|broker| broker.cluster).collect();
         let is_given = |field: &Field| !fields.verbatim(field.name).is_empty();
-        let first = self.fields.iter().find(|field| !is_given(field));
+        let first_empty = self.fields.iter().find(|field| !is_given(field));
         Ok(html! {
             form.form method="post" action=(self.path) {
                 @for field in self.fields {
                     @let value = if is_given(field) { fields.verbatim(field.name) } else { field.initial };
                     // The first empty field gets the focus.
-                    @let is_first = first.is_some_and(|first| first.name == field.name);
+                    @let is_first = first_empty.is_some_and(|first| first.name == field.name);
                     label {
                         (field.label)
                         @if field.name == "body" {
@@ -84,6 +84,7 @@ impl Action {
                 @for field in self.fields {
                     input type="hidden" name=(field.name) value=(fields.verbatim(field.name));
                 }
+                // The title "Create a topic" becomes the button label "Create the topic".
                 button.main.danger[self.kind.is_destructive()] { (self.title.replace(" a ", " the ")) }
                 a.button href=(self.back_url(fields)) { "Cancel" }
             }
@@ -92,8 +93,8 @@ impl Action {
         })
     }
 
-    /// The error, and the form with its values, so that they can be corrected.
-    async fn failed(&self, site: &Site, fields: &Fields, failure: &Failure) -> Page {
+    /// A page that shows the error above the form, filled with the submitted values so that they can be corrected.
+    async fn error_page(&self, site: &Site, fields: &Fields, failure: &Failure) -> Page {
         let form = self.form(site, fields).await.unwrap_or_default();
         let labelled = self.with_label(failure);
         Page::failed_form(self.tab(), labelled.as_ref().unwrap_or(failure), form)
@@ -147,6 +148,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
     match action.kind {
         Kind::Settings(change) => change.preview_effect(action, site, fields).await,
         Kind::Retention => retention::preview_effect(&site.cx, fields).await,
+        // The flag is true for a replay, and false for a discard.
         Kind::Replay => dead_letters::preview_effect(site, fields, true).await,
         Kind::Discard => dead_letters::preview_effect(site, fields, false).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
@@ -163,6 +165,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                     fields.get("queues")
                 )));
             }
+            // Fail if the cluster does not exist.
             site.cx.list_brokers(Some(fields.get("cluster"))).await?;
             if admin.topics().await?.iter().any(|known| known == topic) {
                 return Err(Failure::Usage(format!(
@@ -174,6 +177,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Send => {
+            // Fail if the topic does not exist.
             admin.topic_route(topic).await?;
             let groups = admin.groups_of_topic(topic).await.unwrap_or_default();
             Ok(html! {
@@ -190,10 +194,10 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
         }
         Kind::Skip => {
             // Skipping is a reset to the time -1, which means after the last message.
-            let behind = reset_effect(site, group, topic, -1).await?.skipped;
+            let skipped = reset_effect(site, group, topic, -1).await?.skipped;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
-                p { "The group will never receive the " b { (count(behind, "message")) } " that it has not consumed." }
+                p { "The group will never receive the " b { (count(skipped, "message")) } " that it has not consumed." }
             })
         }
         Kind::Reset => {
@@ -280,7 +284,7 @@ pub(super) async fn show_form(site: &Site, path: &str, fields: &Fields) -> Resul
     }
     match action.confirmation_page(site, fields).await {
         Ok(confirmation) => Ok(Page::new(action.tab(), action.title, confirmation)),
-        Err(failure) => Ok(action.failed(site, fields, &failure).await),
+        Err(failure) => Ok(action.error_page(site, fields, &failure).await),
     }
 }
 
@@ -310,7 +314,7 @@ pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Resu
         .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;
     let result = match done {
         Ok(result) => result,
-        Err(failure) => return Ok(action.failed(site, fields, &failure).await),
+        Err(failure) => return Ok(action.error_page(site, fields, &failure).await),
     };
     let body = html! {
         (result)

@@ -26,7 +26,7 @@ pub(super) fn url_of(group: &str) -> String {
     page_url(PATH, &[("group", group)])
 }
 
-fn selection(fields: &Fields) -> Result<Selection, Failure> {
+fn parse_selection(fields: &Fields) -> Result<Selection, Failure> {
     Ok(Selection {
         period: fields.period("begin", "end")?,
         tag: fields.optional("tag").map(str::to_owned),
@@ -37,7 +37,7 @@ fn selection(fields: &Fields) -> Result<Selection, Failure> {
 
 /// The dead letters selected for a replay or discard. Fails for an empty form, which must not select everything.
 pub(super) fn required_selection(fields: &Fields) -> Result<Selection, Failure> {
-    let selection = selection(fields)?;
+    let selection = parse_selection(fields)?;
     if selection.is_all() {
         let why = "select dead letters; \"now\" in \"Stored before\" selects all";
         return Err(Failure::Usage(why.to_owned()));
@@ -53,20 +53,20 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
 }
 
 async fn groups_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let (mut groups, missing) = counts(&site.cx).await?;
+    let (mut groups, read_failures) = counts(&site.cx).await?;
     groups.retain(|(group, _)| matches_search(group, fields));
-    let (shown, pages) = paginate(&groups, fields, PATH, &["q"]);
+    let (page_rows, page_links) = paginate(&groups, fields, PATH, &["q"]);
     let link = |group: &str| html! { a href=(url_of(group)) { (group) } };
-    let table = Table::of(shown)
+    let table = Table::of(page_rows)
         .text("Group", |(group, _)| link(group))
         .number("Dead letters", |(_, count)| *count);
     let body = html! {
         p { "Messages that a group has failed to consume too often. They are listed until you send them again or discard them." }
         (name_search(PATH, fields, "Group name", html! {}))
-        @if shown.is_empty() { (empty("No dead letter found.")) } @else { (table) }
-        (pages)
+        @if page_rows.is_empty() { (empty("No dead letter found.")) } @else { (table) }
+        (page_links)
     };
-    Ok(Page::new(PATH, "Dead letters", body).notices(missing))
+    Ok(Page::new(PATH, "Dead letters", body).notices(read_failures))
 }
 
 fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
@@ -103,7 +103,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         &message_inputs("begin", "end"),
         html! {},
     );
-    let selection = match selection(fields) {
+    let selection = match parse_selection(fields) {
         Ok(selection) => selection,
         Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
     };
@@ -112,25 +112,31 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     let dead_letters = DeadLetters::of(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
     let page = fields.number("page").unwrap_or(1).clamp(1, last_page);
-    let end = page as usize * ROWS_PER_PAGE;
+    let rows_through_page = page as usize * ROWS_PER_PAGE;
     // Read all pages up to this one, and one more letter to learn whether a next page exists.
     let found = dead_letters
-        .oldest(cx, &selection, end + 1, &ProgressBar::hidden(), Letter::of)
+        .oldest(
+            cx,
+            &selection,
+            rows_through_page + 1,
+            &ProgressBar::hidden(),
+            Letter::of,
+        )
         .await?;
-    let shown = found
+    let page_rows = found
         .chunks(ROWS_PER_PAGE)
         .nth(page as usize - 1)
         .unwrap_or_default();
     let filter_params = ["begin", "end", "tag", "key", "id"].map(|name| (name, fields.get(name)));
-    let link = |path: &str, more: (&str, &str)| {
+    let filtered_url = |path: &str, extra_param: (&str, &str)| {
         page_url(
             path,
-            &[&[("group", group)], &filter_params[..], &[more]].concat(),
+            &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // The bulk buttons end the selection at `now`, unless the form has its own end. An empty value is omitted from the
-    // URL.
-    let until = (
+    // The bulk buttons act only on letters stored before `now`. If the user has entered an end time, `filter_params`
+    // already has it, so this parameter is left empty, which omits it from the URL.
+    let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {
             &*now
@@ -138,7 +144,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             ""
         },
     );
-    let which = if selection.is_all() {
+    let bulk_label = if selection.is_all() {
         "all"
     } else {
         "all that match"
@@ -146,18 +152,18 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     let body = html! {
         p { "Group " (group_link(group)) " has " b { (count(dead_letters.count(), "dead letter")) } ". The oldest come first." }
         (form)
-        @if shown.is_empty() { (empty("No dead letter found.")) } @else {
+        @if page_rows.is_empty() { (empty("No dead letter found.")) } @else {
             div.actions {
-                (button(&format!("Send {which} again"), &link("/replay-dead-letters", until)))
-                (button(&format!("Discard {which}"), &link("/discard-dead-letters", until)))
+                (button(&format!("Send {bulk_label} again"), &filtered_url("/replay-dead-letters", bulk_end_param)))
+                (button(&format!("Discard {bulk_label}"), &filtered_url("/discard-dead-letters", bulk_end_param)))
             }
-            (letters_table(group, shown))
+            (letters_table(group, page_rows))
         }
-        @let has_next = found.len() > end && page < last_page;
+        @let has_next = found.len() > rows_through_page && page < last_page;
         @if page > 1 || has_next {
             nav.pages aria-label="Parts of the list" {
-                @if page > 1 { a rel="prev" href=(link(PATH, ("page", &(page - 1).to_string()))) { "← Older" } }
-                @if has_next { a rel="next" href=(link(PATH, ("page", &(page + 1).to_string()))) { "Newer →" } }
+                @if page > 1 { a rel="prev" href=(filtered_url(PATH, ("page", &(page - 1).to_string()))) { "← Older" } }
+                @if has_next { a rel="next" href=(filtered_url(PATH, ("page", &(page + 1).to_string()))) { "Newer →" } }
             }
         }
         @if dead_letters.has_topic() {
@@ -167,11 +173,11 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.failures))
 }
 
-/// What sending the selected letters again, or discarding them, will do.
+/// The text of the confirmation page: what a replay (sending the selected letters again) or a discard will do.
 pub(super) async fn preview_effect(
     site: &Site,
     fields: &Fields,
-    replays: bool,
+    is_replay: bool,
 ) -> Result<Markup, Failure> {
     let (group, selection) = (fields.required("group")?, required_selection(fields)?);
 
@@ -185,7 +191,7 @@ pub(super) async fn preview_effect(
     Ok(html! {
         p {
             b { (number(selected)) } " of the " (count(dead_letters.count(), "dead letter")) " of group " (group_link(group))
-            @if replays { " will be delivered to the group once more. A message that keeps failing becomes a dead letter again." }
+            @if is_replay { " will be delivered to the group once more. A message that keeps failing becomes a dead letter again." }
             @else { " will be discarded. The group will not receive a discarded message." }
         }
     })

@@ -1,5 +1,6 @@
-//! The web console's diagnosis page, which lists the problems found in the cluster. A diagnosis may take many seconds,
-//! so it runs in the background and the page shows the last result.
+//! The web console's diagnosis page, which lists the problems ("findings") in the cluster. A diagnosis may take many
+//! seconds, so it runs in the background; a request waits only briefly for it, and the page shows the last result.
+//! `Site` is the console's shared state, and `Fields` are the request's query parameters.
 
 use std::rc::Rc;
 
@@ -33,8 +34,10 @@ fn start_diagnosis(site: &Rc<Site>) {
     site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
-        let found = diagnose_cluster(&site.cx.fresh(), None, Limits::DEFAULT).await;
-        site.diagnoses.last.replace(Some((text::now_ms(), found)));
+        let diagnosis = diagnose_cluster(&site.cx.fresh(), None, Limits::DEFAULT).await;
+        site.diagnoses
+            .last
+            .replace(Some((text::now_ms(), diagnosis)));
         site.diagnoses.is_running.set(false);
         site.diagnoses.ended.notify_waiters();
     });
@@ -49,7 +52,7 @@ fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
         })
 }
 
-/// The text of a finding, with a link to its group.
+/// The text of a finding, with a link to its consumer group.
 fn finding_text(finding: &Finding) -> Markup {
     let group = finding.group.as_deref();
     match group.and_then(|group| Some((group, split_at_name(&finding.subject, group)?))) {
@@ -60,7 +63,7 @@ fn finding_text(finding: &Finding) -> Markup {
 
 /// Renders `shown`, a subset of the `count` findings of one kind. Findings are grouped by reason, so that each reason
 /// appears once.
-fn section(count: usize, shown: &[&Finding]) -> Markup {
+fn render_kind_section(count: usize, shown: &[&Finding]) -> Markup {
     let causes = shown.chunk_by(|a, b| (&a.reason, &a.remedy) == (&b.reason, &b.remedy));
     let content = html! {
         @if let Some(first) = shown.first() {
@@ -88,9 +91,9 @@ fn section(count: usize, shown: &[&Finding]) -> Markup {
 }
 
 /// The first findings of each kind, or all findings of the selected kind.
-fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
+fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
     let requested_kind = fields.get("kind");
-    let all = found.findings.iter();
+    let all = diagnosis.findings.iter();
     let mut all: Vec<&Finding> = all
         .filter(|finding| requested_kind.is_empty() || finding.kind == requested_kind)
         .collect();
@@ -99,17 +102,17 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
     if !requested_kind.is_empty() {
         let (shown, page_links) = paginate(&all, fields, "/diagnosis", &["kind"]);
         return html! {
-            @if all.is_empty() { (empty("The last diagnosis has no finding of this kind.")) } @else { (section(all.len(), shown)) }
+            @if all.is_empty() { (empty("The last diagnosis has no finding of this kind.")) } @else { (render_kind_section(all.len(), shown)) }
             (page_links)
             p { a href="/diagnosis" { "Show all findings" } }
         };
     }
     html! {
-        @if all.is_empty() && found.failures.is_empty() {
-            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, found.state.noun())) ", and all groups and filters." } }))
+        @if all.is_empty() && diagnosis.failures.is_empty() {
+            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(diagnosis.brokers as i64, diagnosis.state.noun())) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
-            (section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
+            (render_kind_section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
             @if let Some(finding) = kind.get(MAX_FINDINGS_PER_KIND) {
                 p { a href=(page_url("/diagnosis", &[("kind", finding.kind)])) { "Show all " (number(kind.len() as i64)) } }
             }
@@ -119,8 +122,8 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // Start a diagnosis if the last one is stale, or the user has asked "again". A page for one kind keeps a stale
-    // result, because its link came from that result.
+    // Start a diagnosis if the user has clicked "Diagnose again", or the last one is stale. A page for one kind of
+    // finding keeps a stale result, because the user came to it from that result's overview.
     if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
     {
         start_diagnosis(site);
@@ -145,11 +148,11 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
             ));
         }
         Some((_, Err(failure))) => return Ok(Page::failed(failure)),
-        Some((ended, Ok(found))) => {
-            page.notices = found.failures.clone();
+        Some((ended_ms, Ok(diagnosis))) => {
+            page.notices = diagnosis.failures.clone();
             html! {
-                (findings(found, fields))
-                div.actions { a.button href="/diagnosis?again=1" { "Diagnose again" } span.dim { "This diagnosis ran " (age(*ended)) "." } }
+                (render_findings(diagnosis, fields))
+                div.actions { a.button href="/diagnosis?again=1" { "Diagnose again" } span.dim { "This diagnosis ran " (age(*ended_ms)) "." } }
             }
         }
     };

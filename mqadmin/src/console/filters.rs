@@ -1,5 +1,7 @@
 //! The web console's pages of message filters: the deployed filter versions, their attachments, and the filters running
-//! in filter servers. An attachment applies a deployed filter to one consumer group and topic.
+//! in filter servers. An attachment applies a deployed filter to one consumer group and topic; its `totals` have its
+//! settings, and its counters summed over all brokers. A mismatch is a value in a message that a filter expression
+//! could not compare.
 
 use maud::{Markup, Render, html};
 use minimq_client::admin::ClusterFilters;
@@ -16,7 +18,7 @@ use crate::queries::answers::is_unsupported_request;
 use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
 use crate::queries::overview::{filter_servers, size};
 
-/// The query parameters that hold the page number of each of the three lists.
+/// The query parameters that hold the page numbers of the three lists: attachments, versions and running filters.
 const PAGE_PARAMS: [&str; 3] = ["attachments", "versions", "page"];
 
 fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
@@ -58,14 +60,14 @@ pub(super) fn group_section(attached: &[Attachment]) -> Markup {
 
 fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
     let (attached, versions) = (attachments(all), versions(all));
-    let (attached, more_attached) = paginate_section(
+    let (attached, attachment_page_links) = paginate_section(
         Some(PAGE_PARAMS[0]),
         &attached,
         fields,
         "/filters",
         &PAGE_PARAMS,
     );
-    let (versions, more_versions) = paginate_section(
+    let (versions, version_page_links) = paginate_section(
         Some(PAGE_PARAMS[1]),
         &versions,
         fields,
@@ -88,17 +90,17 @@ fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
         @if attached.is_empty() {
             p.empty { "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group." }
         } @else { (attachments_table(attached)) }
-        (more_attached)
+        (attachment_page_links)
         h2 id=(PAGE_PARAMS[1]) { "Versions" }
         @if versions.is_empty() {
             p.empty { "No filter is deployed. " code { "mqadmin filter deploy" } " deploys a module." }
         } @else { (versions_table) }
-        (more_versions)
+        (version_page_links)
     }
 }
 
 /// Renders a filter's log lines or failures, newest first.
-fn notes(heading: &str, notes: &[FilterNote]) -> Markup {
+fn log_entries(heading: &str, notes: &[FilterNote]) -> Markup {
     let newest_first = Vec::from_iter(notes.iter().rev());
     let table = Table::of(&newest_first)
         .nowrap("Time", |entry| time(entry.timestamp))
@@ -110,7 +112,7 @@ fn notes(heading: &str, notes: &[FilterNote]) -> Markup {
 }
 
 /// The page of one attachment. If brokers disagree about it, each variant gets its own section.
-pub(super) async fn attachment(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let all = site.cx.admin.deployed_filters().await?;
     let mut found = attachments(&all);
@@ -128,8 +130,8 @@ pub(super) async fn attachment(site: &Site, fields: &Fields) -> Result<Page, Fai
     let body = html! {
         @for (at, row) in found.iter().enumerate() {
             (definition_list(table.row(at).chain([("Attached", time(row.totals.attachment.attached_timestamp))])))
-            (notes("Last failures", &row.totals.failures))
-            (notes("Log", &row.totals.log))
+            (log_entries("Last failures", &row.totals.failures))
+            (log_entries("Log", &row.totals.log))
         }
         p.dim { "Each master counts from the attachment, or from its own start." }
     };
@@ -166,20 +168,20 @@ fn running_table(filters: &[(&String, &FilterStats)]) -> impl Render {
         })
 }
 
-pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn list_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let servers = filter_servers(cx).await?;
     let answers = cx
         .map_concurrently(&servers, |addr| cx.admin.filter_stats(addr))
         .await;
-    let (mut all, mut notices) = (Vec::new(), Vec::new());
+    let (mut running, mut notices) = (Vec::new(), Vec::new());
     for (server, answer) in servers.iter().zip(&answers) {
         match answer {
-            Ok(stats) => all.extend(stats.filters.iter().map(|filter| (server, filter))),
+            Ok(stats) => running.extend(stats.filters.iter().map(|filter| (server, filter))),
             Err(error) => notices.push(Failure::describe_error_at(server, error)),
         }
     }
-    let (shown, page_links) = paginate(&all, fields, "/filters", &PAGE_PARAMS);
+    let (shown, page_links) = paginate(&running, fields, "/filters", &PAGE_PARAMS);
     let deployed = match cx.admin.deployed_filters().await {
         Ok(all) => {
             notices.extend(missed(&all.missed));
@@ -195,7 +197,7 @@ pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failur
         (deployed)
         h2 { "Running" }
         p { "Deployed filters, and those that consumers upload, run in " (count(servers.len() as i64, "filter server")) "." }
-        @if all.is_empty() {
+        @if running.is_empty() {
             p.empty { "No consumer has uploaded a filter, and no deployed one has run in the last minute." }
         } @else { (running_table(shown)) }
         (page_links)

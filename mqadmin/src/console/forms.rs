@@ -12,8 +12,8 @@ pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 /// How a field's value is passed in the equivalent command line.
 #[derive(Clone, Copy)]
 enum CliArgument {
-    /// As the name after the verb.
-    Name,
+    /// As a positional argument, like `Orders` in `topic create Orders`.
+    Positional,
     /// As the value of this option.
     Value(&'static str),
     /// With `--set`, under the field's name.
@@ -60,10 +60,10 @@ const fn optional(field: Field) -> Field {
 
 const TOPIC: Field = field("topic", "Topic", "", CliArgument::Value("topic"));
 const TOPIC_NAME: Field = Field {
-    argument: CliArgument::Name,
+    argument: CliArgument::Positional,
     ..TOPIC
 };
-const GROUP_NAME: Field = field("group", "Consumer group", "", CliArgument::Name);
+const GROUP_NAME: Field = field("group", "Consumer group", "", CliArgument::Positional);
 
 const BROKER: Field = field("broker", "Broker", "", CliArgument::Value("broker"));
 const QUEUE: Field = field("queue", "Queue", "", CliArgument::Value("queue"));
@@ -74,12 +74,13 @@ const OFFSET: Field = field(
     CliArgument::Value("offset"),
 );
 
-/// A field that narrows a selection.
+/// An optional field that restricts which messages an action affects. `option` is both its name and its command-line
+/// option.
 const fn filter_field(label: &'static str, option: &'static str) -> Field {
     optional(field(option, label, "Optional", CliArgument::Value(option)))
 }
 
-const DEAD_LETTERS: &[Field] = &[
+const DEAD_LETTER_FIELDS: &[Field] = &[
     GROUP_NAME,
     filter_field("Stored since", "begin"),
     filter_field("Stored before", "end"),
@@ -92,7 +93,7 @@ const DEAD_LETTERS: &[Field] = &[
 pub(super) struct Action {
     pub(super) path: &'static str,
     pub(super) title: &'static str,
-    /// The command that does the same in a shell, with options that are always the same.
+    /// The fixed words of the equivalent `mqadmin` command. The fields' values are appended to them.
     pub(super) command: &'static [&'static str],
     pub(super) fields: &'static [Field],
     pub(super) kind: Kind,
@@ -102,6 +103,7 @@ pub(super) struct Action {
 pub(super) enum Kind {
     CreateTopic,
     Send,
+    /// Moves a group's offsets in a topic to a point in time.
     Reset,
     /// Skips all of a group's unconsumed messages in a topic.
     Skip,
@@ -157,7 +159,7 @@ const ACTIONS: &[Action] = &[
                 "topic",
                 "Name",
                 "Letters, digits, - and _",
-                CliArgument::Name,
+                CliArgument::Positional,
             ),
             field(
                 "cluster",
@@ -231,14 +233,14 @@ const ACTIONS: &[Action] = &[
         path: "/replay-dead-letters",
         title: "Send dead letters again",
         command: &["dlq", "replay"],
-        fields: DEAD_LETTERS,
+        fields: DEAD_LETTER_FIELDS,
         kind: Kind::Replay,
     },
     Action {
         path: "/discard-dead-letters",
         title: "Discard dead letters",
         command: &["dlq", "discard"],
-        fields: DEAD_LETTERS,
+        fields: DEAD_LETTER_FIELDS,
         kind: Kind::Discard,
     },
     Action {
@@ -288,17 +290,17 @@ const ACTIONS: &[Action] = &[
         fields: &[
             TOPIC_NAME,
             CLUSTER,
-            setting(
+            setting_field(
                 "Queues to write to",
                 "At each master. With another number, the messages of a key may go to another queue",
                 "writeQueueNums",
             ),
-            setting(
+            setting_field(
                 "Queues to read from",
                 "Lower it only when the other queues are consumed",
                 "readQueueNums",
             ),
-            setting("Permission", "", "perm"),
+            setting_field("Permission", "", "perm"),
         ],
         kind: Kind::Settings(Change::EditTopic),
     },
@@ -323,18 +325,18 @@ const ACTIONS: &[Action] = &[
         fields: &[
             GROUP_NAME,
             CLUSTER,
-            setting(
+            setting_field(
                 "May consume",
                 "Choose no to pause the group",
                 "consumeEnable",
             ),
-            setting("May consume as broadcast", "", "consumeBroadcastEnable"),
-            setting(
+            setting_field("May consume as broadcast", "", "consumeBroadcastEnable"),
+            setting_field(
                 "Retries before a dead letter",
                 "Counts only for consumers that send no limit of their own",
                 "retryMaxTimes",
             ),
-            setting("Queues of the retry topic", "", "retryQueueNums"),
+            setting_field("Queues of the retry topic", "", "retryQueueNums"),
         ],
         kind: Kind::Settings(Change::EditGroup),
     },
@@ -356,7 +358,7 @@ pub(super) enum Change {
     DeleteGroup,
 }
 
-const fn setting(label: &'static str, hint: &'static str, key: &'static str) -> Field {
+const fn setting_field(label: &'static str, hint: &'static str, key: &'static str) -> Field {
     optional(field(key, label, hint, CliArgument::Setting))
 }
 
@@ -371,7 +373,7 @@ pub(super) const RETENTION: Field = field(
 pub(super) const UNSET: &str = "default";
 pub(super) const DELETE_OFFSETS: Field = Field {
     argument: CliArgument::Flag("with-offsets"),
-    ..setting(
+    ..setting_field(
         "Delete its offsets too",
         "Without them, a group of this name does not continue where this one has stopped",
         "removeOffset",
@@ -404,10 +406,10 @@ impl Action {
             match field.argument {
                 _ if value.is_empty() => {}
                 // A name that looks like an option goes last, after `--`.
-                CliArgument::Name if value.starts_with('-') => {
+                CliArgument::Positional if value.starts_with('-') => {
                     trailing.extend(["--".to_owned(), value.to_owned()])
                 }
-                CliArgument::Name => words.push(value.to_owned()),
+                CliArgument::Positional => words.push(value.to_owned()),
                 CliArgument::Value(option) => words.push(format!("--{option}={value}")),
                 CliArgument::Setting if value.trim() == UNSET => {
                     words.extend(["--unset".to_owned(), field.name.to_owned()])

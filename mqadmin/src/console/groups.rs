@@ -45,10 +45,10 @@ const QUERY_PARAMS: [&str; 7] = [
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let masters = cx.master_addrs().await?;
-    let (mut groups, missing) = lag::read(cx, &masters, Scope::All).await?;
+    let (mut groups, broker_errors) = lag::read(cx, &masters, Scope::All).await?;
     groups.retain(|group| matches_search(&group.group, fields));
     let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
-    // The sort keys are size (the number of members), rate and lag.
+    // The user's choice selects one element of this tuple: (number of members, consume rate, lag).
     order.sort(&mut groups, |group| {
         (
             group.members.len() as i64,
@@ -63,7 +63,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         .right_aligned("Members", super::lag::members)
         .number("Topics", |group| group.topics.len() as i64);
     let table = super::lag::columns(table, |group| &group.total).text("Lag history", |group| {
-        sparkline(&samples.times, samples.groups.of(&group.group), number)
+        sparkline(&samples.times, samples.groups.series(&group.group), number)
     });
     let body = html! {
         (name_search("/groups", fields, "Group name", html! {}))
@@ -71,7 +71,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         @if rows.is_empty() { (empty("No group found.")) } @else { (table) }
         (pages)
     };
-    Ok(Page::new("/groups", "Consumer groups", body).notices(missing))
+    Ok(Page::new("/groups", "Consumer groups", body).notices(broker_errors))
 }
 
 /// The current page of the list `id` on a group's page, and links to the list's other pages.
@@ -79,24 +79,26 @@ fn paginate_list<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l
     paginate_section(Some(id), all, fields, "/group", &QUERY_PARAMS)
 }
 
-fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
-    let (members, other_members) = paginate_list("members", &found.connection_set, fields);
+fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Markup {
+    let (members, member_page_links) =
+        paginate_list("members", &connections.connection_set, fields);
+    // `extras.of(member)` is the version of the member's client library.
     let members = Table::of(members)
         .text("Client", |member| &member.client_id)
         .text("Address", |member| &member.client_addr)
         .text("Version", |member| {
-            html! { (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&found.extras.of(member))) }
+            html! { (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&connections.extras.of(member))) }
         });
-    let subscriptions: Vec<_> = found.subscription_table.values().collect();
+    let subscriptions: Vec<_> = connections.subscription_table.values().collect();
     let (subscriptions, page_links) = paginate_list("subscriptions", &subscriptions, fields);
     let subscriptions = Table::of(subscriptions)
         .text("Topic", |row| topic_link(&row.topic))
         .text("Expression", |row| &row.sub_string);
     html! {
         h2 #members { "Members" }
-        @if found.connection_set.is_empty() { (empty("No member is connected.")) } @else {
+        @if connections.connection_set.is_empty() { (empty("No member is connected.")) } @else {
             (members)
-            (other_members)
+            (member_page_links)
             h2 #subscriptions { "Subscriptions" }
             (subscriptions)
             (page_links)
@@ -105,7 +107,7 @@ fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
 }
 
 /// The queues from which the group receives and acknowledges messages one by one, instead of pulling by offset.
-fn received_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
+fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
     let (shown, page_links) = paginate_list("received", all, fields);
     let table = Table::of(shown)
         .text("Topic", |row| topic_link(&row.queue.topic))
@@ -145,11 +147,11 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// The address of one broker of each broker set (a master and its slaves). All sets are needed: a group can have
-/// offsets and a lag where it has no retry topic.
+/// The address of one broker of each broker set (a master and its slaves). Asking only the sets with the group's retry
+/// topic would not do: the group can have offsets and a lag on others too.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
-    // A master comes before its slaves.
+    // Keep each set's first broker, which is its master if it has one.
     brokers.dedup_by(|a, b| a.broker_name == b.broker_name);
     Ok(brokers.into_iter().map(|broker| broker.addr).collect())
 }
@@ -160,14 +162,14 @@ async fn progress_of(
     brokers: &[String],
     group: &str,
 ) -> Result<(ConsumeStats, Vec<String>), Failure> {
-    let (parts, missing) = cx
+    let (parts, broker_errors) = cx
         .fan_out(brokers, |addr| cx.admin.consume_stats_at(addr, group, None))
         .await?;
     let mut all = ConsumeStats::default();
     for (_, part) in parts {
         all.offset_table.extend(part.offset_table);
     }
-    Ok((all, missing))
+    Ok((all, broker_errors))
 }
 
 /// The actions that move or delete a group are rare and dangerous, so the page shows them only on request.
@@ -224,7 +226,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let (mut lags, lag_errors) = lag::read(cx, &brokers, Scope::Group(group)).await?;
     broker_errors.extend(lag_errors);
     let lag = lags.pop().unwrap_or_default();
-    let is_complete = broker_errors.is_empty() && site.absent_masters().await.is_empty();
+    let is_complete = broker_errors.is_empty() && site.missing_master_notices().await.is_empty();
     // Ask the members which queues they own, with a timeout: one that does not answer must not delay the page.
     let queue_owners = match members.connection_set.is_empty() {
         true => Ok(BTreeMap::new()),
@@ -237,14 +239,14 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let queue_owners = queue_owners.unwrap_or_default();
     let attached_filters = attachments_of(cx, group).await;
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
-    // `DeadLetters::of` fails if the group has no settings. Members, offsets and filters can exist without those, so
-    // report "not found" only if the group has none of them either.
+    // Reading the dead letters fails with `GroupNotFound` if brokers have no configuration for the group. A group can
+    // still have members, offsets and filters then, so report "not found" only if it has none of those either.
     let is_unused = is_complete
         && members.connection_set.is_empty()
         && progress.offset_table.is_empty()
         && received.is_empty()
         && attached_filters.as_deref().unwrap_or_default().is_empty();
-    let (dead, dead_letter_errors) = match DeadLetters::of(cx, group).await {
+    let (dead_letter_count, dead_letter_errors) = match DeadLetters::of(cx, group).await {
         Ok(letters) => (letters.count(), letters.failures),
         Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
             return Err(failure);
@@ -258,10 +260,10 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());
     topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
-    let (topics, other_topics) = paginate_list("topics", &topics, fields);
-    // Omit the queues that `received_table` shows.
+    let (topics, topic_page_links) = paginate_list("topics", &topics, fields);
+    // Omit the queues that `pop_queues_table` shows.
     queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
-    let (queues, other_queues) = paginate_list("queues", &queues, fields);
+    let (queues, queue_page_links) = paginate_list("queues", &queues, fields);
     let queues_table = Table::of(queues)
         .text("Topic", |(queue, _)| topic_link(&queue.topic))
         .text("Queue", |(queue, _)| queue_name(queue))
@@ -283,29 +285,36 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         });
     let samples = site.samples.borrow();
     let empty_series = Series::new();
-    let line = [("lag", "", samples.groups.of(group).unwrap_or(&empty_series))];
-    let dead_total = total(dead, is_complete && dead_letter_errors.is_empty());
+    let plot_lines = [(
+        "lag",
+        "",
+        samples.groups.series(group).unwrap_or(&empty_series),
+    )];
+    let dead_total = total(
+        dead_letter_count,
+        is_complete && dead_letter_errors.is_empty(),
+    );
     let body = html! {
         (warning(&lag))
         dl.figures {
             (lag_tiles(&lag.total, is_complete))
             (tile("Members", html! { (members.connection_set.len()) }, None))
-            (tile("Dead letters", html! { @if dead > 0 { a href=(dead_letters::url_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
+            (tile("Dead letters", html! { @if dead_letter_count > 0 { a href=(dead_letters::url_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
         }
         (buttons(group, fields))
-        (plot("Lag", &samples.times, &line))
+        (plot("Lag", &samples.times, &plot_lines))
         h2 #topics { "Topics" }
         @if topics.is_empty() { (empty("No broker has reported an offset or a subscription of this group.")) } @else {
             (topics_table(group, topics, fields))
-            (other_topics)
+            (topic_page_links)
         }
         (filters::group_section(attached_filters.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
-        (received_table(group, &received, fields))
+        (pop_queues_table(group, &received, fields))
         @if !queues.is_empty() {
             h2 #queues { "Queues" }
             (queues_table)
-            (other_queues)
+            (queue_page_links)
         }
     };
     Ok(Page::new("/groups", format!("Group {group}"), body)

@@ -11,7 +11,7 @@ use minimq_common::http::Request;
 
 /// The rules for requests.
 pub(super) struct Guard {
-    /// Whether the console listens on other addresses than loopback. Then any IP address is a valid host.
+    /// Whether the console listens on a non-loopback address. Then any IP address is accepted in the `Host` header.
     pub(super) is_exposed: bool,
     /// The host name of a proxy in front of the console.
     pub(super) proxy_name: Option<String>,
@@ -36,8 +36,8 @@ pub(super) enum Refusal {
 
 /// The access key and secret key from an `Authorization: Basic` header.
 pub(super) struct BasicCredentials {
-    pub(super) access: String,
-    pub(super) secret: String,
+    pub(super) access_key: String,
+    pub(super) secret_key: String,
 }
 
 pub(super) fn basic_credentials(request: &Request) -> Result<BasicCredentials, Refusal> {
@@ -46,8 +46,8 @@ pub(super) fn basic_credentials(request: &Request) -> Result<BasicCredentials, R
         let bytes = STANDARD.decode(header.strip_prefix("Basic ")?).ok()?;
         let (access, secret) = str::from_utf8(&bytes).ok()?.split_once(':')?;
         Some(BasicCredentials {
-            access: access.to_owned(),
-            secret: secret.to_owned(),
+            access_key: access.to_owned(),
+            secret_key: secret.to_owned(),
         })
     };
     decode().ok_or(Refusal::WrongAccount)
@@ -71,8 +71,8 @@ impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
-        // Check the origin of requests that may change something. Browsers always send one with a form; other programs
-        // send none, and pass.
+        // For a request that may change something, check the `Origin` header if there is one. Browsers always send it
+        // with a form. Other programs send none, and are not subject to this check.
         if !request.reads() && request.headers("Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));
@@ -93,7 +93,7 @@ impl Guard {
             return Ok(());
         };
         let keys = basic_credentials(request)?;
-        let is_valid = account.are(&keys.access, &keys.secret);
+        let is_valid = account.are(&keys.access_key, &keys.secret_key);
         is_valid.then_some(()).ok_or(Refusal::WrongAccount)
     }
 

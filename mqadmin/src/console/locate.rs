@@ -19,7 +19,7 @@ use crate::queries::locate::{KeyMatches, KeySearch, Located, blocking_text, cons
 const TITLE: &str = "Find a message";
 
 pub(super) fn state_cell(state: &GroupState) -> Markup {
-    let kind = match state.state {
+    let badge_class = match state.state {
         Consumption::Consumed | Consumption::ConsumedOnRetry => "good",
         Consumption::Waiting | Consumption::InFlight | Consumption::Retrying => "warn",
         Consumption::DeadLetter | Consumption::Discarded => "bad",
@@ -29,26 +29,26 @@ pub(super) fn state_cell(state: &GroupState) -> Markup {
         | Consumption::Unknown => "",
     };
     html! {
-        (badge(kind, consumption_text(state.state)))
+        (badge(badge_class, consumption_text(state.state)))
         @if let Some(reason) = blocking_text(state) { " " (reason) }
         @if !state.is_online { " " span.dim { "no member is connected" } }
     }
 }
 
-fn card(located: &Located) -> Markup {
+fn message_card(located: &Located) -> Markup {
     let Located {
         message, location, ..
     } = located;
-    let (groups, others) = location
+    let (groups, omitted_groups) = location
         .groups
         .split_at(location.groups.len().min(ROWS_PER_PAGE));
-    let page = link(message);
+    let message_url = link(message);
     html! {
         section.card {
             h2 { (topic_link(&location.topic)) ": " (located.stage_text()) }
             p { code { (preview(&body_text(message.body()))) } }
             p.note {
-                a href=(page) { "Stored " (text::time(message.stored_ms())) }
+                a href=(message_url) { "Stored " (text::time(message.stored_ms())) }
                 @if let Some(tag) = message.tag() { ", tag " bdi { (tag) } }
                 ", id " bdi { (message.id()) }
             }
@@ -57,7 +57,7 @@ fn card(located: &Located) -> Markup {
             } @else if location.stage == Stage::Queued {
                 p.dim { "No group is known to consume this topic." }
             }
-            @if !others.is_empty() { p { a href={ (page) "#groups" } { (count(others.len() as i64, "more group")) } } }
+            @if !omitted_groups.is_empty() { p { a href={ (message_url) "#groups" } { (count(omitted_groups.len() as i64, "more group")) } } }
         }
     }
 }
@@ -72,6 +72,8 @@ async fn search(site: &Site, key: &str, fields: &Fields) -> Result<KeyMatches, F
     search.run(&site.cx).await
 }
 
+/// Renders the search form and any results. `fields` are the URL's query parameters. The page belongs to no navigation
+/// tab, hence the `""` passed to `Page`.
 pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
     let inputs = [
         input("key", "Key, or the producer's id", "order-17"),
@@ -94,7 +96,7 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
             (count(found.messages.len() as i64, "message")) " found."
             @if found.is_truncated { b { " There may be more: \"Stored before\" shows older ones." } }
         }
-        @for located in &found.messages { (card(located)) }
+        @for located in &found.messages { (message_card(located)) }
     };
     Page::new("", TITLE, body).notices(found.unsearched)
 }

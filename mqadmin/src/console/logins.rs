@@ -21,36 +21,41 @@ const MAX_LOGINS: usize = 16;
 
 struct Login {
     account: Credentials,
+    /// The account's site, with the task that samples statistics for its plots.
     sampled: SampledSite,
 }
 
 pub(super) struct Logins {
+    /// A connection without an account, which supplies the name servers' addresses.
     anonymous: Context,
     tls: TlsKeys,
-    interval: Duration,
+    sample_interval: Duration,
     /// The accounts that have signed in, most recently used first.
     cache: RefCell<VecDeque<Login>>,
 }
 
 impl Logins {
-    pub(super) fn new(anonymous: Context, tls: TlsKeys, interval: Duration) -> Self {
+    pub(super) fn new(anonymous: Context, tls: TlsKeys, sample_interval: Duration) -> Self {
         Self {
             anonymous,
             tls,
-            interval,
+            sample_interval,
             cache: RefCell::default(),
         }
     }
 
     /// Verifies the credentials and returns the account's site. Asks the brokers on every call, so that a deleted
     /// account or an old password stops working at once.
-    pub(super) async fn site_of(&self, keys: &BasicCredentials) -> Result<Rc<Site>, Refusal> {
-        let account = Credentials::new(&keys.access, &keys.secret);
+    pub(super) async fn site_of(
+        &self,
+        credentials: &BasicCredentials,
+    ) -> Result<Rc<Site>, Refusal> {
+        let account = Credentials::new(&credentials.access_key, &credentials.secret_key);
         let cached_context = self
             .cache
             .borrow()
             .iter()
-            .find(|login| login.matches(keys))
+            .find(|login| login.matches(credentials))
             .map(|login| login.sampled.site.cx.clone());
         let cx = match cached_context {
             Some(cx) => cx,
@@ -59,14 +64,14 @@ impl Logins {
         let verdict = verify(&cx).await;
 
         let mut cache = self.cache.borrow_mut();
-        let position = cache.iter().position(|login| login.matches(keys));
+        let position = cache.iter().position(|login| login.matches(credentials));
         let login = match (verdict, position.and_then(|at| cache.remove(at))) {
             // An account that was verified earlier stays signed in while the brokers are unreachable: the console is
             // needed most then.
             (Ok(()) | Err(Refusal::Unverified), Some(login)) => login,
             (Ok(()), None) => Login {
                 account,
-                sampled: SampledSite::start(cx, self.interval),
+                sampled: SampledSite::start(cx, self.sample_interval),
             },
             (Err(refusal), _) => return Err(refusal),
         };
@@ -84,8 +89,9 @@ impl Logins {
 }
 
 impl Login {
-    fn matches(&self, keys: &BasicCredentials) -> bool {
-        self.account.are(&keys.access, &keys.secret)
+    fn matches(&self, credentials: &BasicCredentials) -> bool {
+        self.account
+            .are(&credentials.access_key, &credentials.secret_key)
     }
 }
 

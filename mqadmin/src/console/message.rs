@@ -35,11 +35,15 @@ const MESSAGE_PARAMS: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
 /// Finds the messages with an id. An offset id, assigned by the broker, matches one message. An id assigned by the
 /// producer may match several, if the message was sent again.
-pub(super) async fn with_id(cx: &Context, topic: &str, id: &str) -> Result<Vec<Delivery>, Failure> {
+pub(super) async fn find_by_id(
+    cx: &Context,
+    topic: &str,
+    id: &str,
+) -> Result<Vec<Delivery>, Failure> {
     let admin = &cx.admin;
     if let Ok(offset_id) = id.parse::<OffsetId>() {
-        // An offset id contains a broker's address. Only brokers of this cluster are contacted: a link from elsewhere
-        // could name any address.
+        // An offset id contains a broker's address. Contact it only if it is a registered broker of this cluster;
+        // otherwise a crafted link could make the console connect to any address.
         if let Some(addr) = registered_broker_of(admin, offset_id).await {
             return Ok(vec![
                 admin.message_at(&addr, offset_id.physical_offset).await?,
@@ -64,7 +68,7 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
         ))
     };
     if !fields.get("id").is_empty() {
-        let found = with_id(cx, topic, fields.get("id")).await?;
+        let found = find_by_id(cx, topic, fields.get("id")).await?;
         return found.into_iter().next().ok_or_else(missing);
     }
     let (queue, offset) = (fields.required("queue")?, fields.required("offset")?);
@@ -75,7 +79,7 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
     message_at(cx, &queue, offset).await?.ok_or_else(missing)
 }
 
-/// A body view's name in URLs, its label, and its file extension.
+/// Returns [name in URLs, label, file extension] of a way to display the body.
 fn view_names(view: View) -> [&'static str; 3] {
     match view {
         View::Json => ["json", "JSON", "json"],
@@ -88,7 +92,7 @@ fn view_names(view: View) -> [&'static str; 3] {
 pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Vec<u8>), Failure> {
     let message = find(&site.cx, fields).await?;
     let [.., extension] = view_names(View::all_for(message.body())[0]);
-    // The file is named by the offset id, because the producer's id may be any text.
+    // Name the file after the offset id, because the producer's id may contain any characters.
     let name = format!(
         "{}-{}.{extension}",
         message.record().topic(),
@@ -97,7 +101,7 @@ pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Ve
     Ok((name, message.body().to_vec()))
 }
 
-fn body(message: &Delivery, fields: &Fields) -> Markup {
+fn body_section(message: &Delivery, fields: &Fields) -> Markup {
     let bytes = message.body();
     let views = View::all_for(bytes);
     let requested = views
@@ -129,11 +133,16 @@ fn body(message: &Delivery, fields: &Fields) -> Markup {
     }
 }
 
-/// Renders the message's state in one group. Prefers the state that the broker reported in `states`. Falls back to
-/// `failed`, which says whether a retry or dead-letter copy exists, and then to `track`, the admin client's message
-/// tracking.
-fn state(track: &MessageTrack, failed: Option<FailureOutcome>, states: &[GroupState]) -> Markup {
-    let (kind, word) = match track.state {
+/// Renders the message's state in one group, from the first source that knows it:
+/// 1. `states`, as reported by the broker.
+/// 2. `failed`, which is set if a retry or dead-letter copy exists.
+/// 3. `track`, which the admin client derives from the group's offsets.
+fn group_state_badge(
+    track: &MessageTrack,
+    failed: Option<FailureOutcome>,
+    states: &[GroupState],
+) -> Markup {
+    let (css_class, label) = match track.state {
         _ if failed == Some(FailureOutcome::DeadLetter) => ("bad", "failed: it is a dead letter"),
         _ if failed == Some(FailureOutcome::Retried) => {
             ("warn", "failed: it was sent back for a retry")
@@ -148,7 +157,7 @@ fn state(track: &MessageTrack, failed: Option<FailureOutcome>, states: &[GroupSt
     html! {
         @match states.iter().find(|state| state.group == track.group) {
             Some(state) => (state_cell(state)),
-            None => (badge(kind, word)),
+            None => (badge(css_class, label)),
         }
         @if let Some(error) = &track.error { br; (sentence(error)) }
     }
@@ -177,9 +186,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         .map(|error| format!("the message's state in its groups is unknown: {error}"));
     let mut groups = groups.unwrap_or_default();
     groups.sort();
-    let (groups, other_groups) =
+    let (groups, pagination_links) =
         paginate_section(Some("groups"), &groups, fields, "/message", &MESSAGE_PARAMS);
-    // Read the state in each group from both sources that `state` chooses between.
+    // Read the inputs of `group_state_badge`.
     let tracks = site
         .cx
         .map_concurrently(groups, async |group| {
@@ -226,7 +235,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     });
     let content = html! {
         @if let Some(resend_url) = &resend_url { div.actions { a.button href=(resend_url) { "Send to its group again" } } }
-        (body(&message, fields))
+        (body_section(&message, fields))
         h2 { "Details" }
         (definition_list(details))
         @if let Some((target, due_ms)) = timer {
@@ -237,8 +246,8 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             @if tracks.is_empty() { (empty("No group consumes the topic.")) } @else {
                 (Table::of(&tracks)
                     .text("Group", |(_, track)| group_link(&track.group))
-                    .text("State", |(failed, track)| state(track, *failed, &states)))
-                (other_groups)
+                    .text("State", |(failed, track)| group_state_badge(track, *failed, &states)))
+                (pagination_links)
             }
         }
         h2 { "Properties" }

@@ -90,8 +90,8 @@ pub(super) struct SearchResults {
     /// How far the search has come.
     pub(super) progress: Markup,
     /// Text and URL of a link to older messages.
-    pub(super) older: Option<(&'static str, String)>,
+    pub(super) older_link: Option<(&'static str, String)>,
     /// The URL at which an unfinished search continues.
-    pub(super) next_step: Option<String>,
+    pub(super) continue_url: Option<String>,
     pub(super) notices: Vec<String>,
 }

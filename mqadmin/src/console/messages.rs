@@ -10,13 +10,14 @@ use minimq_protocol::name;
 
 use super::message_list::{MESSAGES_PER_PAGE, MessageRow, SearchResults, SortKey, table_of};
 use super::page::{Fields, Page, empty, group_link, page_url, topic_link};
-use super::search::{DEFAULT_SEARCH_LIMIT, search_queues, selection, with_selection};
+use super::search::{DEFAULT_SEARCH_LIMIT, search_queues, selection, url_with_filters};
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::MAX_LOOKUP_RESULTS;
 
-/// The pagination cursor of a search by key: the sort key after which the page begins.
+/// Reads the pagination cursor of a search by key from the URL. It is the sort key of the previous page's last row:
+/// (store time, broker, queue id, queue offset), with the newest message first.
 fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     let queue = i32::try_from(fields.number("after-queue")?).ok()?;
     let broker = fields.get("after-broker").to_owned();
@@ -55,16 +56,17 @@ async fn search_by_key_or_id(
         };
         site.cx.admin.messages_by_key(lookup).await?
     } else {
-        super::message::with_id(&site.cx, topic, id).await?
+        super::message::find_by_id(&site.cx, topic, id).await?
     };
-    let is_kept = |message: &Delivery| {
+    let matches_form = |message: &Delivery| {
         selection.matches(message)
             && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
-    // Messages that fail the conditions are only flagged for now, so that the next page's cursor can advance past them.
+    // Each row is (message, whether it matches the form). Rows that do not match are removed only at the end, so that
+    // the next page's cursor can advance past them.
     let mut rows: Vec<_> = messages
         .iter()
-        .map(|message| (MessageRow::of(message), is_kept(message)))
+        .map(|message| (MessageRow::of(message), matches_form(message)))
         .collect();
     rows.retain(|(row, _)| {
         page_cursor
@@ -72,29 +74,29 @@ async fn search_by_key_or_id(
             .is_none_or(|cursor| row.sort_key > *cursor)
     });
     rows.sort_by(|(a, _), (b, _)| a.sort_key.cmp(&b.sort_key));
-    let mut kept = (0..rows.len()).filter(|at| rows[*at].1);
-    let next_page_start = kept.nth(MESSAGES_PER_PAGE);
+    let mut matching_indexes = (0..rows.len()).filter(|at| rows[*at].1);
+    let next_page_start = matching_indexes.nth(MESSAGES_PER_PAGE);
     let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page_start.is_some();
-    // The brokers' key index knows times only to the second, so a lookup may return nothing but messages that were
-    // shown already.
+    // The brokers' key index stores times only to the second. If one second has more matches than a lookup returns, the
+    // next lookup returns the same messages again, and paging cannot continue. Tell the user.
     let notice = (has_more && rows.is_empty()).then(|| {
         format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
     });
     rows.truncate(next_page_start.unwrap_or(usize::MAX));
     // Link to the next page, with the last row as its cursor.
-    let older = rows.last().filter(|_| has_more).map(|(row, _)| {
-        let (Reverse(ms), after, queue, Reverse(offset)) = &row.sort_key;
+    let older_link = rows.last().filter(|_| has_more).map(|(row, _)| {
+        let (Reverse(ms), broker, queue, Reverse(offset)) = &row.sort_key;
         let (ms, queue, offset) = (ms.to_string(), queue.to_string(), offset.to_string());
         let search_params = ["key", "id", "since", "before"].map(|name| (name, fields.get(name)));
         let cursor_params = [
             ("ms", &*ms),
-            ("after-broker", after),
+            ("after-broker", broker),
             ("after-queue", &queue),
             ("after-offset", &offset),
         ];
         (
             "Older →",
-            with_selection(
+            url_with_filters(
                 "/messages",
                 fields,
                 &[search_params, cursor_params].concat(),
@@ -104,7 +106,7 @@ async fn search_by_key_or_id(
     rows.retain(|(_, is_kept)| *is_kept);
     Ok(SearchResults {
         rows: rows.into_iter().map(|(row, _)| row).collect(),
-        older,
+        older_link,
         notices: notice.into_iter().chain(selection.take_warning()).collect(),
         ..SearchResults::default()
     })
@@ -124,11 +126,11 @@ fn form(fields: &Fields, has_key_or_id: bool) -> Markup {
     if is_of_one_queue {
         hidden_params.extend(["broker", "queue"]);
     }
-    let more = html! {
-        @if !has_key_or_id { a.button href=(with_selection("/tail", fields, &[])) { "Live tail" } }
+    let extra_controls = html! {
+        @if !has_key_or_id { a.button href=(url_with_filters("/tail", fields, &[])) { "Live tail" } }
         @if is_of_one_queue { span.dim { "Only queue " (fields.get("queue")) " of " (fields.get("broker")) } }
     };
-    search_form("/messages", fields, &hidden_params, &inputs, more)
+    search_form("/messages", fields, &hidden_params, &inputs, extra_controls)
 }
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -160,8 +162,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         @if let Some(key) = fields.optional("key") {
             p { a href=(page_url("/find", &[("key", key), ("topic", topic)])) { "Search timed messages, retries and dead letters too" } }
         }
-        @if !found.rows.is_empty() { (table_of(&found.rows)) } @else if found.next_step.is_none() { (empty("No message found.")) }
-        @if let Some((text, older)) = &found.older { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
+        @if !found.rows.is_empty() { (table_of(&found.rows)) } @else if found.continue_url.is_none() { (empty("No message found.")) }
+        @if let Some((text, older)) = &found.older_link { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
     };
     let tab = if dlq_group.is_some() {
         "/dead-letters"
@@ -169,7 +171,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         "/topics"
     };
     let mut page = Page::new(tab, title, body).notices(found.notices);
-    // An unfinished scan continues at once, with a delay of 0 s.
-    page.redirect = found.next_step.map(|next| (0, next));
+    // A long scan is split over several requests. If it is unfinished, redirect the browser to its next step after 0
+    // seconds.
+    page.redirect = found.continue_url.map(|next| (0, next));
     Ok(page)
 }

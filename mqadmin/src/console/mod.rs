@@ -1,7 +1,8 @@
 //! `mqadmin console`: a web interface to the cluster. This file starts it, as a command or embedded in another program.
 //!
-//! `server` handles HTTP, `guard` checks each request, and most other modules are pages. Pages read the cluster through
-//! `queries`, and `perform` changes it through `operations`.
+//! `server` handles HTTP, `guard` decides whether to admit a request, `perform` executes changes to the cluster, and
+//! most other modules are pages. A `SampledSite` is the pages' shared state, with a task that samples the cluster for
+//! the plots.
 
 mod actions;
 mod dead_letters;
@@ -68,7 +69,7 @@ use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const DEFAULT_PORT: u16 = 9877;
-const DEFAULT_INTERVAL_S: u64 = 30;
+const DEFAULT_SAMPLE_INTERVAL_S: u64 = 30;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
@@ -90,7 +91,7 @@ struct ConsoleArgs {
     #[arg(long = "proxyName")]
     proxy_name: Option<String>,
     /// Seconds between two points of a plot. A plot has 120 points
-    #[arg(long, default_value_t = DEFAULT_INTERVAL_S, value_parser = within::<u64>(1..=3_600))]
+    #[arg(long, default_value_t = DEFAULT_SAMPLE_INTERVAL_S, value_parser = within::<u64>(1..=3_600))]
     interval: u64,
 }
 
@@ -110,7 +111,7 @@ fn base_url(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, F
 }
 
 /// The console is served with TLS if the settings have `tls.server.mode=enforcing`.
-fn acceptor(tls: &TlsKeys) -> Result<HttpAcceptor, Failure> {
+fn build_acceptor(tls: &TlsKeys) -> Result<HttpAcceptor, Failure> {
     HttpAcceptor::of_keys(|key| tls.get(key)).map_err(|error| Failure::Usage(error.to_string()))
 }
 
@@ -129,7 +130,7 @@ fn listen(host: IpAddr, port: u16, allow_any_port: bool) -> Result<TcpListener, 
 }
 
 /// Builds the request checks from the options. Fails if the console would serve other machines without an account.
-fn guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
+fn build_guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
     let guard = Guard {
         is_exposed: !args.host.is_loopback(),
         proxy_name: args.proxy_name.clone(),
@@ -144,13 +145,13 @@ fn guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
 }
 
 async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
-    let (guard, interval) = (guard(cx, args)?, Duration::from_secs(args.interval));
+    let (guard, interval) = (build_guard(cx, args)?, Duration::from_secs(args.interval));
     let listener = listen(
         args.host,
         args.port.unwrap_or(DEFAULT_PORT),
         args.port.is_none(),
     )?;
-    let acceptor = acceptor(&TlsKeys::from_args(&cx.common)?)?;
+    let acceptor = build_acceptor(&TlsKeys::from_args(&cx.common)?)?;
     let address = base_url(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
     if guard.account.is_some() {
@@ -176,7 +177,7 @@ pub struct Console {
 impl Console {
     /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if that is in
     /// use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`.
-    /// `tls` has the `tls.` keys of the servers.
+    /// `tls` holds the servers' `tls.*` settings as pairs of key and value.
     ///
     /// # Errors
     /// One sentence that says why the console did not start.
@@ -201,8 +202,8 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
-    /// Binds the port, spawns the console's thread, and waits until that has set up its client. `needs_login` selects
-    /// the behaviour of `start_with_login`.
+    /// Binds `bind`, or a free port if that fails, spawns the console's thread, and waits until the thread has set up
+    /// its client. With `needs_login`, visitors sign in with their own accounts unless the console has one.
     pub(crate) fn start_on(
         name_servers: &str,
         bind: SocketAddr,
@@ -212,7 +213,7 @@ impl Console {
         let tls = TlsKeys(tls.into_iter().collect());
         let describe = |failure: Failure| failure.describe();
         let listener = listen(bind.ip(), bind.port(), true).map_err(describe)?;
-        let acceptor = acceptor(&tls).map_err(describe)?;
+        let acceptor = build_acceptor(&tls).map_err(describe)?;
         let address = base_url(&listener, &acceptor).map_err(describe)?;
         let name_servers = name_servers.to_owned();
         let (stop, stopped) = oneshot::channel();
@@ -283,7 +284,7 @@ async fn set_up_access(
         ..CommonArgs::default()
     };
     let cx = Context::connect(common, &tls).await?;
-    let interval = Duration::from_secs(DEFAULT_INTERVAL_S);
+    let interval = Duration::from_secs(DEFAULT_SAMPLE_INTERVAL_S);
     let guard = Guard {
         is_exposed: !host.is_loopback(),
         proxy_name: None,

@@ -13,14 +13,19 @@ use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
 use crate::queries::one_queue::describe_message;
 
-fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i64)) -> String {
+fn action_url(
+    path: &str,
+    group: &str,
+    queue: &MessageQueue,
+    (offset_field, offset): (&str, i64),
+) -> String {
     let (id, offset) = (queue.queue_id.to_string(), offset.to_string());
     let fields = [
         ("group", group),
         ("topic", &queue.topic),
         ("broker", &queue.broker_name),
         ("queue", &id),
-        (name, &offset),
+        (offset_field, &offset),
     ];
     page_url(path, &fields)
 }
@@ -28,21 +33,22 @@ fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i6
 /// Links to the actions that take a group past the message at this offset.
 pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Markup {
     html! {
-        (button("Move to the dead letters", &link("/dead-letter-message", group, queue, ("offset", offset))))
-        (button("Skip the message", &link("/skip-message", group, queue, ("offset", offset))))
+        (button("Move to the dead letters", &action_url("/dead-letter-message", group, queue, ("offset", offset))))
+        (button("Skip the message", &action_url("/skip-message", group, queue, ("offset", offset))))
     }
 }
 
-/// Links for a queue in which a group is at this offset.
+/// The action buttons for a queue in which the group is at `offset`. "Skip one" appears only if the group has a
+/// backlog.
 pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: bool) -> Markup {
     html! {
-        (button("Set offset", &link("/set-offset", group, queue, ("from", offset))))
-        @if is_behind { (button("Skip one", &link("/skip-message", group, queue, ("offset", offset)))) }
+        (button("Set offset", &action_url("/set-offset", group, queue, ("from", offset))))
+        @if is_behind { (button("Skip one", &action_url("/skip-message", group, queue, ("offset", offset)))) }
     }
 }
 
 /// The group's current position in the queue that the form names, and the offset change that the form requests.
-pub(super) async fn requested_step<'f>(
+pub(super) async fn requested_offset_change<'f>(
     cx: &Context,
     kind: Kind,
     fields: &'f Fields,
@@ -55,7 +61,7 @@ pub(super) async fn requested_step<'f>(
         fields.parse("queue", integer)?,
     )
     .await?;
-    let step = if kind == Kind::SetOffset {
+    let change = if kind == Kind::SetOffset {
         position.plan_move(fields.parse("from", integer)?, fields.parse("to", integer)?)?
     } else {
         let offset = fields.parse("offset", integer)?;
@@ -63,22 +69,23 @@ pub(super) async fn requested_step<'f>(
             .plan_skip(cx, offset, kind == Kind::DeadLetterOne)
             .await?
     };
-    Ok((position, step))
+    Ok((position, change))
 }
 
+/// Renders what the requested action would do, for the operator to confirm.
 pub(super) async fn preview_effect(
     site: &Site,
     kind: Kind,
     fields: &Fields,
 ) -> Result<Markup, Failure> {
-    let (position, step) = requested_step(&site.cx, kind, fields).await?;
-    let OffsetChange { from, to, .. } = step;
+    let (position, change) = requested_offset_change(&site.cx, kind, fields).await?;
+    let OffsetChange { from, to, .. } = change;
     let (group, queue) = (position.group, &position.queue);
     let effect = if kind != Kind::SetOffset {
         html! {
-            "The group will skip " b { bdi { (describe_message(step.skipped.as_ref(), from)) } }
-            @if step.makes_dead_letter { ", which becomes a dead letter." } @else {
-                ". To keep that message, " a href=(link("/dead-letter-message", group, queue, ("offset", from))) { "move it to the dead letters" } " instead."
+            "The group will skip " b { bdi { (describe_message(change.skipped.as_ref(), from)) } }
+            @if change.makes_dead_letter { ", which becomes a dead letter." } @else {
+                ". To keep that message, " a href=(action_url("/dead-letter-message", group, queue, ("offset", from))) { "move it to the dead letters" } " instead."
             }
         }
     } else {

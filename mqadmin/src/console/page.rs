@@ -40,6 +40,7 @@ pub(super) struct Page {
     pub(super) title: String,
     /// The entry of the navigation bar that the page belongs to.
     pub(super) tab: &'static str,
+    /// The HTTP status, such as `200 OK`.
     pub(super) status: &'static str,
     /// Problems that make the page incomplete.
     pub(super) notices: Vec<String>,
@@ -72,13 +73,13 @@ impl Page {
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
         // Keep exactly one leading slash: a browser would take an address that begins with // for another host.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
-        let all = fields.0.iter().map(|(name, value)| (&**name, &**value));
-        // "again" starts a new diagnosis, which a refresh must not repeat.
-        let all = all.filter(|(name, _)| !["refresh", "again"].contains(name));
-        let mut all: Vec<(&str, &str)> = all.collect();
-        let plain_url = page_url(&path, &all);
-        all.push(("refresh", "on"));
-        let refreshing_url = page_url(&path, &all);
+        let params = fields.0.iter().map(|(name, value)| (&**name, &**value));
+        // The query parameter `again` makes the diagnosis page start a new diagnosis, which a refresh must not repeat.
+        let params = params.filter(|(name, _)| !["refresh", "again"].contains(name));
+        let mut params: Vec<(&str, &str)> = params.collect();
+        let plain_url = page_url(&path, &params);
+        params.push(("refresh", "on"));
+        let refreshing_url = page_url(&path, &params);
         self.refresh = Some(if fields.get("refresh").is_empty() {
             ("Refresh every 10 s", refreshing_url)
         } else {
@@ -116,7 +117,7 @@ impl Page {
     }
 
     /// Renders the complete HTML document.
-    pub(super) fn frame(mut self, name_servers: &str) -> Markup {
+    pub(super) fn render_document(mut self, name_servers: &str) -> Markup {
         // Several requests to an unreachable server fail with the same error; list it once.
         self.notices = self
             .notices
@@ -219,7 +220,7 @@ impl Fields {
         self.required(name).ok()
     }
 
-    /// The value of a required field, read by the parser of an option.
+    /// Parses a required field with the value parser of a command-line option.
     pub(super) fn parse<T>(
         &self,
         name: &str,
@@ -238,6 +239,7 @@ impl Fields {
             .transpose()
     }
 
+    /// The time range given by the two fields named `begin` and `end`.
     pub(super) fn period(&self, begin: &str, end: &str) -> Result<Period, Failure> {
         let time = |name| {
             self.optional(name)
@@ -351,7 +353,8 @@ pub(super) fn count(value: i64, singular: &str) -> String {
     format!("{} {singular}{plural}", number(value))
 }
 
-/// A table. On a narrow screen each row becomes a list, so every cell contains its heading.
+/// An HTML table, built column by column. On a narrow screen the style sheet shows each row as a list, so every cell
+/// carries its column's heading in `data-name`.
 pub(super) struct Table<'r, T> {
     rows: &'r [T],
     columns: Vec<Column>,
@@ -528,7 +531,7 @@ pub(super) fn sorting(
     Ok((order, links))
 }
 
-/// Whether a name contains the searched text.
+/// Whether a name contains the text of the search field `q`, ignoring case.
 pub(super) fn matches_search(name: &str, fields: &Fields) -> bool {
     let query = fields.get("q").to_lowercase();
     name.to_lowercase().contains(&query)

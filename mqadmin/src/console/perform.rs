@@ -1,4 +1,5 @@
-//! Performs a web console action after the user has confirmed its form, and describes the result for the page.
+//! Performs a web console action after the user has confirmed its form, and describes the result for the page. `Kind`
+//! is the action, and `Fields` are the submitted form fields.
 
 use maud::html;
 use minimq_protocol::name;
@@ -31,7 +32,7 @@ pub(super) async fn perform(
         Kind::Send => send(cx, fields).await,
         Kind::Reset => reset(cx, fields, Some(fields.required("time")?)).await,
         Kind::Skip => reset(cx, fields, None).await,
-        Kind::SendAgain => send_again(cx, fields).await,
+        Kind::SendAgain => resend_dead_letter(cx, fields).await,
         Kind::Replay => handle_dead_letters(cx, fields, Handling::Replay).await,
         Kind::Discard => handle_dead_letters(cx, fields, Handling::Discard).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
@@ -47,17 +48,17 @@ pub(super) async fn perform(
     Ok(outcome.with_warnings(cx.reach.take_warnings()))
 }
 
-fn cluster(fields: &Fields) -> Result<Target, Failure> {
+fn target_cluster(fields: &Fields) -> Result<Target, Failure> {
     Ok(Target::of_cluster(Some(fields.required("cluster")?)))
 }
 
-fn queue_count(text: &str) -> Result<i32, WrongValue> {
+fn parse_queue_count(text: &str) -> Result<i32, WrongValue> {
     within(1..=MAX_QUEUES as i32)(text)
 }
 
 async fn create_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let name = fields.required("topic")?;
-    let queues = Some(fields.parse("queues", queue_count)?);
+    let queues = Some(fields.parse("queues", parse_queue_count)?);
     let update = TopicUpdate {
         caller: Caller::Console,
         name,
@@ -65,7 +66,7 @@ async fn create_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Fai
         write_queues: queues,
         ..TopicUpdate::default()
     };
-    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let outcome = update.run(cx, &target_cluster(fields)?).await?;
     let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was created on " (brokers) "." };
     Ok(ActionResult::new(sentence).with_failures(outcome.failures))
@@ -76,15 +77,15 @@ async fn edit_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
     let update = TopicUpdate {
         caller: Caller::Console,
         name,
-        read_queues: fields.parse_optional("readQueueNums", queue_count)?,
-        write_queues: fields.parse_optional("writeQueueNums", queue_count)?,
+        read_queues: fields.parse_optional("readQueueNums", parse_queue_count)?,
+        write_queues: fields.parse_optional("writeQueueNums", parse_queue_count)?,
         perm: fields
             .parse_optional("perm", |text| choice(text, &[("2", 2), ("4", 4), ("6", 6)]))?,
         patch: true,
         only_existing: true,
         ..TopicUpdate::default()
     };
-    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let outcome = update.run(cx, &target_cluster(fields)?).await?;
     let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was changed on " (brokers) "." };
     Ok(ActionResult::new(sentence).with_failures(outcome.failures))
@@ -107,11 +108,11 @@ async fn edit_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
         consume_enable: fields.parse_optional("consumeEnable", boolean)?,
         consume_broadcast_enable: fields.parse_optional("consumeBroadcastEnable", boolean)?,
         retry_max_times: fields.parse_optional("retryMaxTimes", integer)?,
-        retry_queue_nums: fields.parse_optional("retryQueueNums", queue_count)?,
+        retry_queue_nums: fields.parse_optional("retryQueueNums", parse_queue_count)?,
         patch: true,
         ..GroupUpdate::default()
     };
-    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let outcome = update.run(cx, &target_cluster(fields)?).await?;
     let brokers = text::count(outcome.brokers.len(), "broker");
     let sentence = html! { "Group " (group_link(name)) " was changed on " (brokers) "." };
     Ok(ActionResult::new(sentence).with_failures(outcome.failures))
@@ -120,7 +121,7 @@ async fn edit_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
 async fn delete_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let name = fields.required("group")?;
     let with_offsets = fields.parse_optional("removeOffset", boolean)? == Some(true);
-    let outcome = groups::delete_group(cx, &cluster(fields)?, name, with_offsets).await?;
+    let outcome = groups::delete_group(cx, &target_cluster(fields)?, name, with_offsets).await?;
     let brokers = text::count(outcome.brokers.len(), "broker");
     let sentence = html! { "Group " b { (name) } " was deleted from " (brokers) "." };
     Ok(ActionResult::new(sentence)
@@ -170,27 +171,27 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Acti
         " in " (count(queues as i64, "queue")) " of topic " (topic_link(topic)) "."
     };
     Ok(ActionResult::new(sentence)
-        .online(is_online)
+        .with_group_online(is_online)
         .with_failures(outcome.failures))
 }
 
 /// Changes a group's offset in a single queue: sets it, skips one message, or dead-letters one, as `kind` says.
 async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<ActionResult, Failure> {
-    let (position, step) = one_queue::requested_step(cx, kind, fields).await?;
-    position.apply(cx, &step).await?;
+    let (position, change) = one_queue::requested_offset_change(cx, kind, fields).await?;
+    position.apply(cx, &change).await?;
     let queue = &position.queue;
     let sentences = html! {
         @if kind != Kind::SetOffset {
-            "The message at offset " (number(step.from))
-            @if step.makes_dead_letter { " was moved to the dead letters. " } @else { " was skipped. " }
+            "The message at offset " (number(change.from))
+            @if change.makes_dead_letter { " was moved to the dead letters. " } @else { " was skipped. " }
         }
-        "Group " (group_link(position.group)) " now continues at offset " (number(step.to)) " in queue " (queue.queue_id)
+        "Group " (group_link(position.group)) " now continues at offset " (number(change.to)) " in queue " (queue.queue_id)
         " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
     };
-    Ok(ActionResult::new(sentences).online(position.has_members))
+    Ok(ActionResult::new(sentences).with_group_online(position.has_members))
 }
 
-async fn send_again(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+async fn resend_dead_letter(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let letter = super::message::find(cx, fields).await?;
     let topic = letter.record().topic();
     let group = name::group_of_dlq_topic(topic)
@@ -222,6 +223,7 @@ async fn handle_dead_letters(
     Ok(ActionResult::new(sentences).with_failures(outcome.failures))
 }
 
+/// Cancels a timer message that has not been delivered yet.
 async fn recall(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let id = cx.admin.recall(fields.required("handle")?).await?;
     Ok(ActionResult::new(

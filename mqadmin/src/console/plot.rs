@@ -1,4 +1,5 @@
-//! Draws the web console's time series as SVG plots and sparklines.
+//! Draws the web console's time series as SVG plots and sparklines. A `Series` has one optional value for each sample
+//! time in `times`, which are in ms.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -27,13 +28,15 @@ fn highest(lines: &[Line<'_>]) -> f64 {
 fn axis_max(highest: f64) -> f64 {
     let unit = 10f64.powf(highest.max(1.0).log10().floor());
     let tops = [1.0, 2.0, 4.0, 6.0, 8.0].map(|factor| factor * unit);
-    let top = tops.into_iter().find(|top| *top >= highest.max(2.0));
-    top.unwrap_or(10.0 * unit)
+    let axis_top = tops
+        .into_iter()
+        .find(|axis_top| *axis_top >= highest.max(2.0));
+    axis_top.unwrap_or(10.0 * unit)
 }
 
 /// Three times the median interval between samples, in ms. Samples further apart are not joined by a line: the console
 /// was not running between them.
-fn max_joined_step(times: &VecDeque<i64>) -> i64 {
+fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
     let mut steps: Vec<i64> = times
         .iter()
         .zip(times.iter().skip(1))
@@ -60,7 +63,7 @@ fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
         return Vec::new();
     };
     let span = (last - first).max(1) as f64;
-    let max_step = max_joined_step(times);
+    let max_step = max_connected_interval_ms(times);
     let mut segments: Vec<Segment> = Vec::new();
     let mut previous_time = None;
     for (time, value) in times.iter().zip(values) {
@@ -78,14 +81,14 @@ fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
     segments
 }
 
-/// The attribute `d` of an SVG path. `top` is the value at the top of the plot.
-fn path(segments: &[Segment], top: f64) -> String {
+/// The attribute `d` of an SVG path. `axis_top` is the value at the top of the plot.
+fn svg_path_data(segments: &[Segment], axis_top: f64) -> String {
     let mut text = String::new();
     for segment in segments {
         for (at, (x, value)) in segment.iter().enumerate() {
-            let y = HEIGHT - MARGIN - value / top.max(1.0) * (HEIGHT - 2.0 * MARGIN);
-            let step = if at == 0 { 'M' } else { 'L' };
-            let _ = write!(text, "{step}{x:.1} {y:.1}");
+            let y = HEIGHT - MARGIN - value / axis_top.max(1.0) * (HEIGHT - 2.0 * MARGIN);
+            let command = if at == 0 { 'M' } else { 'L' };
+            let _ = write!(text, "{command}{x:.1} {y:.1}");
         }
         // A line of no length is drawn as a dot.
         if segment.len() == 1 {
@@ -114,14 +117,14 @@ fn gaps(times: &VecDeque<i64>, lines: &[Line<'_>]) -> Vec<Range<f64>> {
     gaps
 }
 
-fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], top: f64, label: &str) -> Markup {
+fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], axis_top: f64, label: &str) -> Markup {
     html! {
         svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none" role="img" aria-label=(label) {
             @for gap in gaps(times, lines) {
                 rect x=(format!("{:.1}", gap.start)) width=(format!("{:.1}", gap.end - gap.start)) height=(HEIGHT) {}
             }
             @for y in [MARGIN, HEIGHT / 2.0, HEIGHT - MARGIN] { line x2=(WIDTH) y1=(y) y2=(y) {} }
-            @for (_, class, values) in lines { path class=(class) d=(path(&segments(times, values), top)) {} }
+            @for (_, class, values) in lines { path class=(class) d=(svg_path_data(&segments(times, values), axis_top)) {} }
         }
     }
 }
@@ -137,7 +140,7 @@ fn format_value(value: f64) -> String {
 
 /// A plot with scales of values and times. Their labels are outside the drawing, which is stretched to the page's width.
 pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Markup {
-    let clock = |ms: i64| {
+    let time_of_day = |ms: i64| {
         let time = text::time_or_na(ms);
         time.split(' ').nth(1).unwrap_or_default().to_owned()
     };
@@ -163,7 +166,7 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
     let last = times[times.len() - 1];
     let peak = format_value(highest(lines));
     let label = format!("{title}, peak {peak}");
-    let top = axis_max(highest(lines));
+    let axis_top = axis_max(highest(lines));
     html! {
         figure {
             figcaption {
@@ -176,9 +179,9 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
                 }
             }
             div.plot {
-                div.axis { @for value in [top, top / 2.0, 0.0] { span { (number(value as i64)) } } }
-                (drawing(times, lines, top, &label))
-                div.scale { @for ms in [first, first.midpoint(last), last] { span { (clock(ms)) } } }
+                div.axis { @for value in [axis_top, axis_top / 2.0, 0.0] { span { (number(value as i64)) } } }
+                (drawing(times, lines, axis_top, &label))
+                div.scale { @for ms in [first, first.midpoint(last), last] { span { (time_of_day(ms)) } } }
             }
         }
     }
@@ -209,7 +212,7 @@ mod tests {
     fn a_line_spans_the_width_and_is_interrupted_where_samples_are_missing() {
         let times = VecDeque::from([0, 10, 20, 90, 100]);
         let values = Series::from([0.0, 5.0, 10.0, 10.0, 0.0].map(Some));
-        let drawn = path(&segments(&times, &values), 10.0);
+        let drawn = svg_path_data(&segments(&times, &values), 10.0);
         assert_eq!(
             drawn,
             "M0.0 116.0L60.0 60.0L120.0 4.0M540.0 4.0L600.0 116.0"
@@ -222,7 +225,7 @@ mod tests {
         let times = VecDeque::from([0, 10, 20, 30, 40]);
         let values = Series::from([Some(10.0), Some(10.0), None, Some(0.0), None]);
         assert_eq!(
-            path(&segments(&times, &values), 10.0),
+            svg_path_data(&segments(&times, &values), 10.0),
             "M0.0 4.0L150.0 4.0M450.0 116.0h0"
         );
         let lines = [("lag", "", &values)];

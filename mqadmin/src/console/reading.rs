@@ -1,6 +1,8 @@
 //! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console's home page shows a
 //! snapshot, and its plots sample one periodically. Each snapshot also updates the `Roster`, the list of servers that
 //! the console has seen.
+//!
+//! A broker *set* is a master, which has broker id 0, and its slaves.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,7 @@ pub(super) struct StatsSnapshot {
 }
 
 impl StatsSnapshot {
-    /// Sends two requests to each master and one to each slave.
+    /// Requests the stats of every broker and the lag of every master's groups, and updates `roster`.
     pub(super) async fn take(cx: &Context, roster: &RefCell<Roster>) -> Result<Self, Failure> {
         let time_ms = text::now_ms();
         let brokers = broker_states(cx).await?;
@@ -38,7 +40,8 @@ impl StatsSnapshot {
             .collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
-        // Filter servers are found through routes, which name servers may withhold during an outage.
+        // Refresh the filter servers only while some master is healthy. They are found through topic routes, which name
+        // servers may withhold during an outage.
         if brokers
             .iter()
             .any(|broker| broker.address.id == 0 && broker.state.is_healthy())
@@ -70,7 +73,7 @@ impl StatsSnapshot {
             .filter_map(|broker| Some((broker.address.addr.as_str(), broker.stats.as_ref().ok()?)))
     }
 
-    /// Whether each broker set (a master and its slaves) has a master that answers.
+    /// Whether each broker set has a master that answers.
     pub(super) fn has_all_masters(&self) -> bool {
         !self.brokers.is_empty()
             && self.sets_without_master.is_empty()

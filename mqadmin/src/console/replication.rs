@@ -1,5 +1,5 @@
-//! The web console's replication page. For each broker set (a master and its slaves) it shows how many bytes each slave
-//! lags behind, and what that means for durability.
+//! The web console's replication page. For each broker set (a master and its slaves, each a `Node` here) it shows how
+//! many bytes each slave lags behind, and what that means for durability.
 
 use maud::{Markup, Render, html};
 use minimq_protocol::body::HaClientRuntimeInfo;
@@ -35,7 +35,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
     }
     if node.is_master() {
         // Count the connected slaves. Without a replication report, assume that all other running members are
-        // connected. A lone node is configured without peers, and so misses no slave.
+        // connected. Having no slave is fine for a broker that is configured to run alone (`IS_LONE_NODE`).
         return match info.map_or(set.running_count() - 1, |info| {
             info.ha_connection_info.len()
         }) {
@@ -65,6 +65,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
 /// The table of one set. The replication columns are omitted if the set has no slaves, and are empty in a master's row.
 fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render {
     let mut table = Table::of(&set.nodes);
+    // Brokers have node names only in a cluster of all-in-one `minimq node` processes.
     if layout == Layout::Nodes {
         table = table.nowrap("Node", Node::name);
     }
@@ -87,13 +88,13 @@ fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render 
             html! { @if let Some(info) = slave_status(node) { (time(info.last_read_timestamp)) } }
         })
         .text("Lag history", |node| {
-            let lags = samples.slaves.of(node.addr());
+            let lags = samples.slaves.series(node.addr());
             sparkline(&samples.times, lags.filter(|_| !node.is_master()), size)
         })
 }
 
 /// A sentence on whether sends wait for slaves. `None` unless a master and at least one slave are running.
-fn durability(set: &BrokerSet) -> Option<&'static str> {
+fn durability_text(set: &BrokerSet) -> Option<&'static str> {
     match set
         .master()
         .filter(|_| set.running_count() > 1)?
@@ -110,7 +111,8 @@ fn durability(set: &BrokerSet) -> Option<&'static str> {
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let mut state = ClusterState::read(&site.cx, None).await?;
-    site.roster.borrow().amend(&mut state);
+    // Add the brokers that have stopped and that only the console still remembers.
+    site.roster.borrow().merge_into(&mut state);
     let (sets, page_links) = paginate(&state.sets, fields, "/replication", &[]);
     let samples = site.samples.borrow();
     let body = html! {
@@ -118,7 +120,7 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         @for set in sets {
             h2 { (set.name) @if !set.cluster.is_empty() { " of " (set.cluster) } }
             @if set.nodes.is_empty() { (empty("None of its brokers is registered.")) } @else { (set_table(set, state.layout, &samples)) }
-            @if let Some(text) = durability(set) { p { (text) } }
+            @if let Some(text) = durability_text(set) { p { (text) } }
         }
         (page_links)
     };

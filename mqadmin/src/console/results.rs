@@ -11,8 +11,9 @@ use crate::output::dry_run;
 #[derive(Default)]
 pub(super) struct ActionResult {
     summary: Markup,
-    /// For an action that changed a group's offsets: whether the group has connected members.
-    is_online: Option<bool>,
+    /// For an action that changed a consumer group's offsets: whether the group has connected consumers. `None` for
+    /// other actions.
+    is_group_online: Option<bool>,
     warnings: Vec<String>,
     /// The parts of the action that did not succeed.
     failures: Vec<String>,
@@ -26,8 +27,8 @@ impl ActionResult {
         }
     }
 
-    pub(super) fn online(mut self, is_online: bool) -> Self {
-        self.is_online = Some(is_online);
+    pub(super) fn with_group_online(mut self, is_online: bool) -> Self {
+        self.is_group_online = Some(is_online);
         self
     }
 
@@ -41,7 +42,8 @@ impl ActionResult {
         self
     }
 
-    /// Adds a failure if the master stored the message, but did not flush or replicate it as its settings require.
+    /// For an action that sent a message: adds a failure if the master stored it, but did not flush or replicate it as
+    /// its settings require.
     pub(super) fn with_status(self, status: SendStatus) -> Self {
         let problem = match status {
             SendStatus::Stored => return self,
@@ -55,7 +57,7 @@ impl ActionResult {
     pub(super) fn banner(&self) -> Markup {
         let details = html! {
             p { (self.summary) }
-            @match self.is_online {
+            @match self.is_group_online {
                 Some(true) => { p { "The group's members may take 10 s to follow." } }
                 Some(false) => { p { "No member is connected. The next member starts from there." } }
                 None => {}

@@ -1,5 +1,5 @@
 //! Topic retention in the web console: the section of a topic's page that shows its oldest messages on disk and in the
-//! archive, and the action that changes the retention time.
+//! archive (long-term storage outside the broker), and the action that changes the retention time.
 
 use maud::{Markup, html};
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
@@ -58,11 +58,11 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
         .text("Broker", |(broker, ..)| broker)
         .nowrap("Keeps", |(.., retention)| text::hours(retention.hours))
         .nowrap("Reaches back to", |(.., retention)| {
-            let firsts = retention
+            let oldest_times = retention
                 .archive_first_ms
                 .into_iter()
                 .chain(retention.local_first_ms);
-            time(firsts.min().unwrap_or(0))
+            time(oldest_times.min().unwrap_or(0))
         })
         .nowrap("On disk since", |(.., retention)| {
             time(retention.local_first_ms.unwrap_or(0))
@@ -100,6 +100,7 @@ struct RetentionChange<'f> {
     hours: Option<i64>,
 }
 
+/// Parses a retention time such as `36`, `36h` or `30d`. Returns `None` for the brokers' default.
 fn parse_hours(text: &str) -> Result<Option<i64>, WrongValue> {
     if text == UNSET {
         return Ok(None);
@@ -116,7 +117,7 @@ fn parse_hours(text: &str) -> Result<Option<i64>, WrongValue> {
 }
 
 impl<'f> RetentionChange<'f> {
-    fn of(fields: &'f Fields) -> Result<Self, Failure> {
+    fn from_form(fields: &'f Fields) -> Result<Self, Failure> {
         Ok(Self {
             topic: fields.required("topic")?,
             target: Target::of_cluster(Some(fields.required(CLUSTER.name)?)),
@@ -124,6 +125,7 @@ impl<'f> RetentionChange<'f> {
         })
     }
 
+    /// The change in RocketMQ's syntax for topic attributes: `+key=value` sets one, and `-key` removes it.
     fn attribute_change(&self) -> String {
         match self.hours {
             Some(hours) => format!("+{}={hours}", RETENTION.name),
@@ -131,7 +133,7 @@ impl<'f> RetentionChange<'f> {
         }
     }
 
-    fn text(&self) -> String {
+    fn retention_text(&self) -> String {
         self.hours
             .map_or_else(|| "the brokers' default time".to_owned(), text::hours)
     }
@@ -158,8 +160,9 @@ impl<'f> RetentionChange<'f> {
 
 /// Describes the change for the confirmation page, with the number of messages that a shorter retention would delete.
 pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
-    let requested = RetentionChange::of(fields)?;
-    // A dry run makes the checks of `topic alter`, and collects its warnings.
+    let requested = RetentionChange::from_form(fields)?;
+    // Apply the change as a dry run, to validate it. The new context collects warnings and unreachable brokers in
+    // `cx.reach`.
     let common = CommonArgs {
         dry_run: true,
         timeout: cx.common.timeout,
@@ -176,22 +179,23 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
     let mut loss = RetentionLoss::of(&brokers, previews.await);
-    // A broker set that was not reached cannot say how many messages it would lose.
+    // If some broker was not reached, the number of messages that would be deleted is unknown.
     let unreached = cx.reach.take_unreached();
     loss.is_unknown |= !unreached.is_empty();
     let details = html! {
         ul { @for line in loss.by_broker.iter().chain(&unreached) { li { (sentence(line)) } } }
     };
     Ok(html! {
-        p { "Topic " (topic_link(requested.topic)) " will keep its messages for " b { (requested.text()) } "." }
+        p { "Topic " (topic_link(requested.topic)) " will keep its messages for " b { (requested.retention_text()) } "." }
         @if let Some(summary) = loss.summary() { (banner("bad", &format!("{summary}."), details)) }
         @for warning in cx.reach.take_warnings() { p { b { "Note: " } (sentence(&warning)) } }
     })
 }
 
+/// Applies the change that the user has confirmed.
 pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
-    let requested = RetentionChange::of(fields)?;
+    let requested = RetentionChange::from_form(fields)?;
     let failures = requested.apply(cx).await?;
-    let done = html! { "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.text()) "." };
+    let done = html! { "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.retention_text()) "." };
     Ok(ActionResult::new(done).with_failures(failures))
 }

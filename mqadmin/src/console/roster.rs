@@ -27,10 +27,11 @@ pub(super) struct Roster {
     registered: BTreeSet<Server>,
     /// The servers that are no longer registered, with the time at which each was first missed, in ms since 1970.
     missing: BTreeMap<Server, i64>,
-    /// The broker sets without any member, which the name servers remember for a while. They may have stopped before the console started.
+    /// The broker sets that the name servers still list, although no member is registered. Unlike `missing`, this
+    /// includes sets that stopped before the console started.
     absent_sets: BTreeSet<String>,
     /// The entries of `absent_sets` that the user has dismissed.
-    forgotten_sets: BTreeSet<String>,
+    dismissed_sets: BTreeSet<String>,
     has_changed: bool,
 }
 
@@ -65,7 +66,7 @@ impl Roster {
             .filter(|name| !info.broker_addr_table.contains_key(*name))
             .cloned()
             .collect();
-        self.forgotten_sets
+        self.dismissed_sets
             .retain(|name| self.absent_sets.contains(name));
     }
 
@@ -75,11 +76,12 @@ impl Roster {
         for server in self.registered.difference(&registered).take(room) {
             self.missing.insert(server.clone(), now_ms);
         }
-        let mut new: Vec<&Server> = registered.difference(&self.registered).collect();
-        new.retain(|server| self.missing.remove(*server).is_none());
+        let mut newcomers: Vec<&Server> = registered.difference(&self.registered).collect();
+        // A server that has come back leaves `missing`, and is not a newcomer.
+        newcomers.retain(|server| self.missing.remove(*server).is_none());
         // Each server that was never seen replaces one missing server of its pool: a server in a container may come
         // back with another address.
-        for (pool, _) in new {
+        for (pool, _) in newcomers {
             let replaced = self.missing.keys().find(|(other, _)| other == pool);
             if let Some(replaced) = replaced.cloned() {
                 self.missing.remove(&replaced);
@@ -90,7 +92,7 @@ impl Roster {
     }
 
     /// Whether a server has come or gone since the last call.
-    pub(super) fn take_change(&mut self) -> bool {
+    pub(super) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
 
@@ -100,11 +102,11 @@ impl Roster {
         all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
     }
 
-    /// Adds the missing brokers that only the console remembers, and removes the sets that it was told to forget.
-    pub(super) fn amend(&self, state: &mut ClusterState) {
+    /// Adds the missing brokers to `state`, and removes the empty broker sets that the user has dismissed.
+    pub(super) fn merge_into(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
-            // Skip a set whose members are known from `--peers` or from the name servers' election state: it already
-            // lists those that are down.
+            // This set's full membership is known, from the brokers' `--peers` option or from the name servers'
+            // election state. So `state` already lists its members that are down.
             if set
                 .nodes
                 .iter()
@@ -114,32 +116,35 @@ impl Roster {
             }
             let set_pool = Pool::BrokerSet(set.name.clone());
             for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
-                // Adds an absent node. Its broker id is not remembered, so 0 stands in.
+                // `node_at` adds the broker to the set, marked as absent. Its broker id is not remembered, so 0 is a
+                // placeholder.
                 set.node_at(addr, 0);
             }
         }
         state
             .sets
-            .retain(|set| !set.nodes.is_empty() || !self.forgotten_sets.contains(&set.name));
+            .retain(|set| !set.nodes.is_empty() || !self.dismissed_sets.contains(&set.name));
     }
 
+    /// Whether a server is missing, or an absent set has not been dismissed.
     pub(super) fn has_missing(&self) -> bool {
-        !self.missing.is_empty() || self.absent_sets != self.forgotten_sets
+        !self.missing.is_empty() || self.absent_sets != self.dismissed_sets
     }
 
-    pub(super) fn forget_missing(&mut self) {
+    pub(super) fn dismiss_missing(&mut self) {
         self.missing.clear();
-        self.forgotten_sets.clone_from(&self.absent_sets);
+        self.dismissed_sets.clone_from(&self.absent_sets);
     }
 
+    /// Forgets the missing members of broker sets that an operator has removed from the cluster for good.
     pub(super) fn forget_retired_sets(&mut self, is_retired: impl Fn(&str) -> bool) {
         self.missing
             .retain(|(pool, _), _| !matches!(pool, Pool::BrokerSet(set) if is_retired(set)));
     }
 
-    /// The names of the known broker sets that have no master among `brokers`.
+    /// The names of the known broker sets that have no master (broker id 0) among `brokers`.
     pub(super) fn sets_without_master(&self, brokers: &[BrokerAddress]) -> BTreeSet<String> {
-        let mut sets = &self.absent_sets - &self.forgotten_sets;
+        let mut sets = &self.absent_sets - &self.dismissed_sets;
         for (pool, _) in self.registered.iter().chain(self.missing.keys()) {
             if let Pool::BrokerSet(name) = pool {
                 sets.insert(name.clone());
@@ -214,7 +219,7 @@ mod tests {
         roster.record_filter_servers((0..=MAX_MISSING).map(|n| n.to_string()), 1);
         roster.record_filter_servers(std::iter::empty(), 2);
         assert_eq!(missing(&roster).len(), MAX_MISSING);
-        roster.forget_missing();
+        roster.dismiss_missing();
         assert_eq!(missing(&roster), []);
     }
 }

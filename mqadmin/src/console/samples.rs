@@ -14,7 +14,7 @@ const MAX_LAG_SERIES: usize = 2_000;
 /// One value per sample; `None` where there was no reading.
 pub(super) type Series = VecDeque<Option<f64>>;
 
-fn push<T>(values: &mut VecDeque<T>, value: T) {
+fn push_bounded<T>(values: &mut VecDeque<T>, value: T) {
     if values.len() == MAX_SAMPLES {
         values.pop_front();
     }
@@ -28,12 +28,12 @@ pub(super) struct LagHistory(BTreeMap<String, Series>);
 impl LagHistory {
     /// Adds a sample. A new series is first padded with `previous_samples` gaps.
     fn add(&mut self, previous_samples: usize, current_lags: &BTreeMap<String, i64>) {
-        let new = current_lags
+        let new_series = current_lags
             .iter()
             .filter(|(name, _)| !self.0.contains_key(*name));
-        let (behind, up_to_date): (Vec<_>, Vec<_>) = new.partition(|(_, lag)| **lag > 0);
+        let (behind, up_to_date): (Vec<_>, Vec<_>) = new_series.partition(|(_, lag)| **lag > 0);
         for (name, series) in &mut self.0 {
-            push(series, current_lags.get(name).map(|lag| *lag as f64));
+            push_bounded(series, current_lags.get(name).map(|lag| *lag as f64));
         }
         // Drop the series that have no reading left. Then start the new ones while there is room, those with a lag
         // first.
@@ -44,7 +44,7 @@ impl LagHistory {
         for (name, lag) in behind.into_iter().chain(up_to_date).take(room) {
             let mut series = Series::with_capacity(MAX_SAMPLES);
             series.resize(previous_samples, None);
-            push(&mut series, Some(*lag as f64));
+            push_bounded(&mut series, Some(*lag as f64));
             self.0.insert(name.clone(), series);
         }
     }
@@ -61,8 +61,8 @@ impl LagHistory {
         });
     }
 
-    /// `None` if no sample has the name, or if too many others are kept.
-    pub(super) fn of(&self, name: &str) -> Option<&Series> {
+    /// The series of a group or slave. `None` if no sample has it, or if it did not fit within `MAX_LAG_SERIES`.
+    pub(super) fn series(&self, name: &str) -> Option<&Series> {
         self.0.get(name)
     }
 }
@@ -98,15 +98,15 @@ fn rates(before: &Totals, now: &Totals, elapsed_ms: i64) -> Option<(f64, f64)> {
     Some((incoming, outgoing))
 }
 
-/// What the history keeps of a stats snapshot. A sum that lacks a master's share is omitted, because it would be too
-/// low.
+/// The values that the history takes from one reading of the cluster's statistics. If a master did not answer, the sums
+/// over all masters are omitted, because they would be too low.
 #[derive(Default)]
 pub(super) struct Sample {
     time_ms: i64,
     totals: Totals,
     lag: Option<i64>,
-    groups: BTreeMap<String, i64>,
-    slaves: BTreeMap<String, i64>,
+    group_lags: BTreeMap<String, i64>,
+    slave_lag_bytes: BTreeMap<String, i64>,
 }
 
 impl Sample {
@@ -122,13 +122,16 @@ impl Sample {
         let mut sample = Self::empty(snapshot.time_ms);
         for broker in &snapshot.brokers {
             if let Some(bytes) = broker.lag_bytes {
-                sample.slaves.insert(broker.address.addr.clone(), bytes);
+                sample
+                    .slave_lag_bytes
+                    .insert(broker.address.addr.clone(), bytes);
             }
         }
         if snapshot.has_all_stats() {
             for (addr, stats) in snapshot.master_stats() {
                 let counters = Counters {
                     started_ms: number(stats, "bootTimestamp"),
+                    // Despite their RocketMQ names, these count from the broker's start.
                     received: number(stats, "msgPutTotalTodayNow"),
                     delivered: number(stats, "msgGetTotalTodayNow"),
                 };
@@ -139,7 +142,7 @@ impl Sample {
             sample.lag = Some(snapshot.total_lag());
             for group in &snapshot.groups {
                 sample
-                    .groups
+                    .group_lags
                     .insert(group.group.clone(), group.total.messages);
             }
         }
@@ -184,12 +187,12 @@ impl Samples {
             {
                 *start = rate;
             }
-            push(series, rate);
+            push_bounded(series, rate);
         }
-        push(&mut self.times, sample.time_ms);
-        push(&mut self.lag, sample.lag.map(|lag| lag as f64));
-        self.groups.add(previous_samples, &sample.groups);
-        self.slaves.add(previous_samples, &sample.slaves);
+        push_bounded(&mut self.times, sample.time_ms);
+        push_bounded(&mut self.lag, sample.lag.map(|lag| lag as f64));
+        self.groups.add(previous_samples, &sample.group_lags);
+        self.slaves.add(previous_samples, &sample.slave_lag_bytes);
         self.totals = sample.totals;
         if sample.lag.is_some() {
             self.last_complete_ms = Some(sample.time_ms);
@@ -207,7 +210,7 @@ mod tests {
             .map(|(group, lag)| ((*group).to_owned(), *lag));
         Sample {
             lag: Some(1),
-            groups: groups.collect(),
+            group_lags: groups.collect(),
             ..Sample::empty(time_ms)
         }
     }
@@ -252,11 +255,11 @@ mod tests {
         samples.add(sample(3, &[("late", 0)]));
         samples.add(Sample::empty(4));
         assert_eq!(
-            samples.groups.of("early").unwrap(),
+            samples.groups.series("early").unwrap(),
             &[Some(0.0), Some(3.0), None, None]
         );
         assert_eq!(
-            samples.groups.of("late").unwrap(),
+            samples.groups.series("late").unwrap(),
             &[None, Some(9.0), Some(0.0), None]
         );
         assert_eq!(samples.last_complete_ms, Some(3));
@@ -270,7 +273,7 @@ mod tests {
         samples.add(sample(0, &all));
         samples.add(sample(1, &[("other", 1)]));
         assert_eq!(samples.groups.0.len(), MAX_LAG_SERIES);
-        assert!(samples.groups.of("other").is_some());
+        assert!(samples.groups.series("other").is_some());
         // The old groups are dropped when no kept sample has them.
         for time in 2..=MAX_SAMPLES + 1 {
             samples.add(sample(time as i64, &[("other", 1)]));
@@ -278,6 +281,6 @@ mod tests {
         assert_eq!((samples.times.len(), samples.times[0]), (MAX_SAMPLES, 2));
         assert_eq!(samples.incoming.len(), MAX_SAMPLES);
         assert_eq!(samples.groups.0.keys().collect::<Vec<_>>(), ["other"]);
-        assert_eq!(samples.groups.of("other").unwrap().len(), MAX_SAMPLES);
+        assert_eq!(samples.groups.series("other").unwrap().len(), MAX_SAMPLES);
     }
 }

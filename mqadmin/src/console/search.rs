@@ -17,8 +17,9 @@ use crate::queries::where_filter::WhereFilter;
 
 /// Maximum number of messages that a search examines, unless its form sets another limit.
 pub(super) const DEFAULT_SEARCH_LIMIT: i64 = 1_000_000;
-/// A search reports its progress after each `1 / STEPS` of its limit, or after `STEP_TIME` if that comes first.
-const STEPS: i64 = 10;
+/// A search reports its progress after each `1 / PROGRESS_STEPS` of its limit, or after `STEP_TIME` if that comes
+/// first.
+const PROGRESS_STEPS: i64 = 10;
 const STEP_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of queues in one search. The URL of the next page carries an offset for each.
 const MAX_QUEUES: usize = 1024;
@@ -44,25 +45,25 @@ pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
 }
 
 /// A URL for `path` with this page's `FILTER_PARAMS` and the parameters in `more`.
-pub(super) fn with_selection(path: &str, fields: &Fields, more: &[(&str, &str)]) -> String {
+pub(super) fn url_with_filters(path: &str, fields: &Fields, more: &[(&str, &str)]) -> String {
     let kept = FILTER_PARAMS.map(|name| (name, fields.verbatim(name)));
     page_url(path, &[&kept, more].concat())
 }
 
-/// Scans until it has `max` matches, has examined `limit` messages, or `STEP_TIME` has passed.
+/// Scans until it has `max_matches` matches, has examined `max_examined` messages, or `STEP_TIME` has passed.
 async fn scan_step(
     site: &Site,
     fields: &Fields,
-    max: usize,
-    limit: i64,
+    max_matches: usize,
+    max_examined: i64,
 ) -> Result<Found<MessageRow>, Failure> {
     let selection = selection(fields)?;
     let broker = fields.get("broker");
-    let id = fields.parse_optional("queue", integer::<i32>)?;
+    let queue_id = fields.parse_optional("queue", integer::<i32>)?;
     let mut queues = readable_queues(&site.cx, fields.required("topic")?).await?;
     queues.retain(|queue| {
         (broker.is_empty() || queue.broker_name == broker)
-            && id.is_none_or(|id| queue.queue_id == id)
+            && queue_id.is_none_or(|id| queue.queue_id == id)
     });
     let notice = (queues.len() > MAX_QUEUES).then(|| {
         format!(
@@ -74,8 +75,8 @@ async fn scan_step(
     let search = Search {
         queues: &queues,
         selection: &selection,
-        max,
-        limit,
+        max: max_matches,
+        limit: max_examined,
         resume: fields.get("resume"),
     };
     let begin = Instant::now();
@@ -92,7 +93,7 @@ async fn scan_step(
     Ok(found)
 }
 
-fn limit(fields: &Fields) -> Result<i64, Failure> {
+fn parse_limit(fields: &Fields) -> Result<i64, Failure> {
     match fields.get("limit") {
         "" => Ok(DEFAULT_SEARCH_LIMIT),
         text => text.parse().ok().filter(|limit| *limit > 0).ok_or_else(|| {
@@ -106,11 +107,16 @@ fn limit(fields: &Fields) -> Result<i64, Failure> {
 /// Runs one step of a search. The browser loads the next step by itself until there are matches or the limit is
 /// reached.
 pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
-    let limit = limit(fields)?;
+    let limit = parse_limit(fields)?;
     let already_searched = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
-    // Without a condition the first messages are all matches, so steps would only make the page short.
-    let is_selective = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
-    let step_limit = if is_selective { limit / STEPS } else { limit };
+    // Split the search into steps only if it has a filter. Without one, every message matches, and a step limit could
+    // only cut the first page of results short.
+    let has_filter = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
+    let step_limit = if has_filter {
+        limit / PROGRESS_STEPS
+    } else {
+        limit
+    };
     let found = scan_step(
         site,
         fields,
@@ -121,26 +127,26 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     let searched = already_searched.saturating_add(found.searched);
     // The URL that continues the scan. An automatic step carries the count of searched messages along; the "older" link
     // passes none, and so gets the full limit again.
-    let next = |searched: &str| {
+    let continuation_url = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];
-        with_selection(
+        url_with_filters(
             "/messages",
             fields,
             &[&search_params[..], &cursor_params].concat(),
         )
     };
     let hit_step_limit = found.stop == Some(Stop::Limit);
-    let continues = hit_step_limit && found.matches.is_empty() && searched < limit;
+    let continues_automatically = hit_step_limit && found.matches.is_empty() && searched < limit;
     let total = searched.saturating_add(found.left);
     let progress = html! {
-        @if continues {
+        @if continues_automatically {
             p role="status" {
                 progress value=(searched) max=(total.min(limit)) {}
                 " Searching: " (number(searched)) " of " (count(total.min(limit), "message")) ". "
                 a href=(page_url("/topic", &[("name", fields.get("topic"))])) { "Cancel" }
             }
-        } @else if is_selective || hit_step_limit {
+        } @else if has_filter || hit_step_limit {
             p role="status" {
                 "Searched " (number(searched)) " of " (count(total, "message")) "."
                 @if hit_step_limit && searched >= limit { b { " The search has stopped at its limit." } }
@@ -153,8 +159,11 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
         "Older →"
     };
     Ok(SearchResults {
-        older: found.stop.filter(|_| !continues).map(|_| (label, next(""))),
-        next_step: continues.then(|| next(&searched.to_string())),
+        older_link: found
+            .stop
+            .filter(|_| !continues_automatically)
+            .map(|_| (label, continuation_url(""))),
+        continue_url: continues_automatically.then(|| continuation_url(&searched.to_string())),
         progress,
         rows: found.matches,
         notices: found.errors,
@@ -197,7 +206,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             (condition("tag", "tag")) (condition("where", "sql")) (condition("where", "where")) (condition("body with", "text"))
         }
         div.actions {
-            a.button href=(with_selection("/messages", fields, &[])) { "Pause" }
+            a.button href=(url_with_filters("/messages", fields, &[])) { "Pause" }
             span.dim { "The newest " (MESSAGES_PER_PAGE) " messages, every " (TAIL_INTERVAL_S) " s." }
         }
         @if let Some((lines, stop)) = &found {
@@ -206,6 +215,6 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
     };
     let mut page = Page::new("/topics", format!("Live tail of {topic}"), body).notices(notices);
-    page.redirect = Some((TAIL_INTERVAL_S, with_selection("/tail", fields, &[])));
+    page.redirect = Some((TAIL_INTERVAL_S, url_with_filters("/tail", fields, &[])));
     Ok(page)
 }

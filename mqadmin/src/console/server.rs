@@ -89,7 +89,7 @@ async fn authorize(
 async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     if request.path == "/style.css" {
         let style = include_str!("style.css");
-        return respond("200 OK", "text/css; charset=utf-8", style).into();
+        return secure_response("200 OK", "text/css; charset=utf-8", style).into();
     }
     let fields = Fields::read(request.query.as_bytes());
     let is_get = matches!(&*request.method, "GET" | "HEAD");
@@ -97,7 +97,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         _ if is_get && request.path == "/body" => match message::download(site, &fields).await {
             Ok((name, bytes)) => {
                 // Whatever the body is, a browser must not show or run it as a page of the console.
-                let head = respond("200 OK", "application/octet-stream", "");
+                let head = secure_response("200 OK", "application/octet-stream", "");
                 return Reply::file(head, &name, bytes);
             }
             Err(failure) => Err(failure),
@@ -114,7 +114,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     let mut page = match page {
         // The home page already lists the broker sets without a master among its problems.
         Ok(page) if request.path == "/" => page,
-        Ok(page) => page.notices(site.absent_masters().await),
+        Ok(page) => page.notices(site.missing_master_notices().await),
         Err(failure) => Page::failed(&failure),
     };
     // Offer automatic refreshes, except on forms, which would lose their input, and on the live tail, which refreshes
@@ -124,8 +124,8 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     }
     let status = page.status;
     let name_servers = site.cx.client.name_servers().join(", ");
-    let text = page.frame(&name_servers).into_string();
-    respond(status, "text/html; charset=utf-8", text).into()
+    let text = page.render_document(&name_servers).into_string();
+    secure_response(status, "text/html; charset=utf-8", text).into()
 }
 
 async fn route_get(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
@@ -145,8 +145,8 @@ async fn route_get(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page,
         "/groups" => groups::list(site, fields).await,
         "/group" => groups::detail_page(site, fields).await,
         "/dead-letters" => super::dead_letters::page(site, fields).await,
-        "/filters" => super::filters::filters(site, fields).await,
-        "/filter" => super::filters::attachment(site, fields).await,
+        "/filters" => super::filters::list_page(site, fields).await,
+        "/filter" => super::filters::attachment_page(site, fields).await,
         "/diagnosis" => diagnosis::page(site, fields).await,
         _ => actions::show_form(site, path, fields).await,
     }
@@ -175,7 +175,7 @@ async fn refuse(refusal: Refusal) -> Response {
         // Slow down password guessing.
         tokio::time::sleep(BACKOFF).await;
     }
-    let mut response = respond(status, "text/plain; charset=utf-8", text);
+    let mut response = secure_response(status, "text/plain; charset=utf-8", text);
     if matches!(refusal, Refusal::NoAccount | Refusal::WrongAccount) {
         let challenge = (
             "WWW-Authenticate",
@@ -186,7 +186,11 @@ async fn refuse(refusal: Refusal) -> Response {
     response
 }
 
-fn respond(status: &'static str, content_type: &'static str, text: impl Into<String>) -> Response {
+fn secure_response(
+    status: &'static str,
+    content_type: &'static str,
+    text: impl Into<String>,
+) -> Response {
     let mut response = Response::new(status, content_type, text);
     response.headers.extend([
         ("Content-Security-Policy", CONTENT_SECURITY_POLICY),

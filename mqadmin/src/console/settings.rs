@@ -1,5 +1,8 @@
 //! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. An edit changes
 //! only the settings that were filled in; each broker keeps its other settings.
+//!
+//! `Change` says which of these four actions is meant. An `Action` declares a form's fields, and `Fields` holds the
+//! values that the browser has submitted.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -60,7 +63,7 @@ struct MasterSettings {
     values: Settings,
 }
 
-/// The different values of a setting at the masters.
+/// The distinct current values of a setting at the masters, as text such as "4 or 8".
 fn current_values(masters: &[MasterSettings], field: &Field) -> String {
     let values = masters
         .iter()
@@ -71,7 +74,7 @@ fn current_values(masters: &[MasterSettings], field: &Field) -> String {
 
 /// The fields that are settings. These are the optional ones; the required ones name the topic or group and the
 /// cluster.
-fn settings(action: &Action) -> impl Iterator<Item = &Field> {
+fn setting_fields(action: &Action) -> impl Iterator<Item = &Field> {
     action.fields.iter().filter(|field| !field.is_required)
 }
 
@@ -92,6 +95,7 @@ impl Change {
         }
     }
 
+    /// The navigation tab under which the action's pages appear.
     pub(super) fn tab(self) -> &'static str {
         match self.noun() {
             "topic" => "/topics",
@@ -99,6 +103,7 @@ impl Change {
         }
     }
 
+    /// The page to return to: that of the topic or group after an edit, and the list after a deletion.
     pub(super) fn back_url(self, fields: &Fields) -> String {
         let (noun, name) = (self.noun(), fields.get(self.noun()));
         match self.is_edit() {
@@ -182,7 +187,7 @@ impl Change {
                         @for cluster in clusters { option selected[cluster == fields.get(CLUSTER.name)] { (cluster) } }
                     }
                 }
-                @for field in settings(action) {
+                @for field in setting_fields(action) {
                     @let given = fields.get(field.name);
                     label {
                         (field.label)
@@ -213,7 +218,8 @@ impl Change {
         let cluster = fields.get(CLUSTER.name);
         let masters = self.read_settings(site, fields, Some(cluster)).await?;
         let mut changes = Vec::new();
-        for field in settings(action).filter(|field| !fields.verbatim(field.name).is_empty()) {
+        for field in setting_fields(action).filter(|field| !fields.verbatim(field.name).is_empty())
+        {
             let value = fields.verbatim(field.name);
             let label = AllowedValues::of(field)
                 .label_of(value)
@@ -241,7 +247,7 @@ impl Change {
             Self::EditTopic => html! {
                 p { "Topic " (topic_link(name)) " will be changed at " (brokers) ". Its other settings stay." }
                 (changes)
-                @if masters.iter().any(|master| hides_queues(master, fields)) {
+                @if masters.iter().any(|master| leaves_unread_queues(master, fields)) {
                     p.problem { "Consumers will not read all queues that are written to or may hold messages." }
                 }
             },
@@ -265,10 +271,11 @@ impl Change {
             Self::DeleteGroup => {
                 let members = all_connections(&site.cx, name, None).await;
                 let members = members.map_or(0, |found| found.connection_set.len());
-                let dead = count_messages(site, &name::dlq_topic(name), &masters).await?;
+                let dead_letter_count =
+                    count_messages(site, &name::dlq_topic(name), &masters).await?;
                 html! {
                     p { "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
-                        b { (count(dead, "message")) } " in its dead-letter topic. This cannot be undone." }
+                        b { (count(dead_letter_count, "message")) } " in its dead-letter topic. This cannot be undone." }
                     p { @if fields.get(DELETE_OFFSETS.name) == "true" { "Its offsets will be deleted too." } @else { "Its offsets stay." } }
                     @if members > 0 {
                         p.problem { "It has " (count(members as i64, "member")) ". Stop its consumers first, or they may create it again." }
@@ -279,8 +286,9 @@ impl Change {
     }
 }
 
-/// Whether a topic will have fewer queues to read from than before, or than it has to write to.
-fn hides_queues(master: &MasterSettings, fields: &Fields) -> bool {
+/// Whether the edit would leave queues that consumers do not read: the new read-queue count is below the old one, or
+/// below the write-queue count.
+fn leaves_unread_queues(master: &MasterSettings, fields: &Fields) -> bool {
     let old = |key: &str| master.values[key].as_i64().unwrap_or(0);
     let new = |key: &str| fields.number(key).unwrap_or(old(key));
     new("readQueueNums") < new("writeQueueNums").max(old("readQueueNums"))

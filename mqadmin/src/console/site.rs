@@ -23,8 +23,10 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) samples: RefCell<Samples>,
+    /// The servers seen so far, including those that are no longer registered.
     pub(super) roster: RefCell<Roster>,
     pub(super) diagnoses: DiagnosisCache,
+    /// One-time form tokens, against cross-site request forgery and double submission.
     pub(super) tokens: Tokens,
     /// Locked while an action runs, so that actions run one after another.
     pub(super) action_lock: Mutex<()>,
@@ -38,7 +40,7 @@ impl Site {
         let mut delay = self.interval.min(FIRST_INTERVAL);
         loop {
             let snapshot = StatsSnapshot::take(&self.cx, &self.roster).await;
-            // Logged once; the pages show the error too.
+            // Log only the first of consecutive failures; the pages show the error too.
             if let Err(failure) = &snapshot
                 && !has_failed
             {
@@ -60,7 +62,7 @@ impl Site {
 
     /// A notice for each broker set (a master and its slaves) without a master. Pages send no request to such a set, so
     /// no error would show that their data is incomplete.
-    pub(super) async fn absent_masters(&self) -> Vec<String> {
+    pub(super) async fn missing_master_notices(&self) -> Vec<String> {
         let Ok(brokers) = update_roster(&self.cx, &self.roster).await else {
             return Vec::new();
         };

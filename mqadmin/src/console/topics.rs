@@ -19,6 +19,8 @@ use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal};
 use crate::queries::topics::{is_broker_topic, is_user_topic};
 use crate::queries::{disk, ranking};
 
+/// The list of topics. `fields` are the URL's query parameters: `q` (name search), `all` (include system topics) and
+/// `sort`.
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
@@ -31,11 +33,11 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept_params = ["q", "all", "sort"];
     let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
-    // Hide the topics without totals: name servers also list those that the account may not see. After an error, keep
-    // them, because the error may be why the totals are missing.
+    // Name servers also list topics that the account may not see, and brokers return no totals for those, so hide the
+    // rows without totals. If there are error notices, keep all rows, because an error may be why totals are missing.
     summaries.retain(|row| row.total.is_some() || !notices.is_empty());
-    let (shown, pages) = paginate(&summaries, fields, "/topics", &kept_params);
-    let table = Table::of(shown)
+    let (page_rows, pager) = paginate(&summaries, fields, "/topics", &kept_params);
+    let table = Table::of(page_rows)
         .text("Topic", |row| topic_link(row.topic))
         .number("Queues", |row| Some(row.total.as_ref()?.queues as i64))
         .number("Messages", |row| Some(row.total.as_ref()?.messages))
@@ -56,26 +58,26 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let forecasts = timeout(MAX_WAIT, disk::forecasts(cx))
         .await
         .unwrap_or_default();
-    let with_all = html! {
+    let system_topics_checkbox = html! {
         label { input type="checkbox" name="all" value="1" checked[with_system_topics]; " with system topics" }
     };
     let body = html! {
         @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.sentence()) } }
-        (name_search("/topics", fields, "Topic name", with_all))
+        (name_search("/topics", fields, "Topic name", system_topics_checkbox))
         div.actions { span { (count(summaries.len() as i64, "topic")) } (sort_links) a.button href="/create-topic" { "Create a topic" } }
-        @if shown.is_empty() { (empty("No topic found.")) } @else { (table) }
-        (pages)
+        @if page_rows.is_empty() { (empty("No topic found.")) } @else { (table) }
+        (pager)
         p.note { (SIZE_NOTE) }
     };
     Ok(Page::new("/topics", "Topics", body).notices(notices))
 }
 
-fn tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Markup {
-    let known = summary.and_then(|summaries| summaries.total.as_ref());
+fn summary_tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Markup {
+    let usage = summary.and_then(|summary| summary.total.as_ref());
     html! {
         dl.figures {
             (tile("Messages", html! { (number(total.messages)) }, None))
-            @if let Some(stored) = known {
+            @if let Some(stored) = usage {
                 (tile("Stored", html! { (stored.size_text()) }, Some("an estimate".to_owned())))
                 (tile("In per second", html! { (format!("{:.1}", stored.rate)) }, None))
             }
@@ -101,7 +103,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         lag::is_user_group(other) && groups.iter().all(|group| group.group != *other)
     });
     let kept_params = ["name", "groups", "queues"];
-    let (groups, other_groups) =
+    let (groups, groups_pager) =
         paginate_section(Some("groups"), &groups, fields, "/topic", &kept_params);
     let (retention, archive_notices) = super::retention::section(cx, topic).await?;
     notices.extend(archive_notices);
@@ -113,7 +115,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let brokers = cx.list_brokers(None).await?;
     // Build the tables of queues and groups.
     let queues: Vec<_> = stats.offset_table.iter().collect();
-    let (queues, other_queues) =
+    let (queues, queues_pager) =
         paginate_section(Some("queues"), &queues, fields, "/topic", &kept_params);
     let queues = Table::of(queues)
         .text("Queue", |(queue, _)| {
@@ -135,7 +137,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         .right_aligned("Members", super::lag::members);
     let lags = super::lag::columns(lags, |group| &group.total);
     let body = html! {
-        (tiles(&TopicTotal::of(&stats), summaries.first()))
+        (summary_tiles(&TopicTotal::of(&stats), summaries.first()))
         div.actions {
             a.button.main href=(page_url("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(page_url("/tail", &[("topic", topic)])) { "Live tail" }
@@ -150,14 +152,14 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         (newest)
         h2 #groups { "Consumer groups" }
         @if !groups.is_empty() { (lags) } @else if groups_without_lag.is_empty() { (empty("No group is known to consume this topic.")) }
-        (other_groups)
+        (groups_pager)
         @if !groups_without_lag.is_empty() {
             p { (count(groups_without_lag.len() as i64, "group")) " without a known lag:" @for group in groups_without_lag.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) } }
         }
         (retention)
         h2 #queues { "Queues" }
         (queues)
-        (other_queues)
+        (queues_pager)
     };
     Ok(Page::new("/topics", format!("Topic {topic}"), body).notices(notices))
 }

@@ -44,7 +44,7 @@ fn with_policies(users: Vec<UserInfo>, acls: Vec<AclInfo>) -> Vec<User> {
 }
 
 /// One row for each user, or several if brokers differ.
-fn merged(answers: Vec<(&str, Vec<User>)>) -> Vec<Row<'_>> {
+fn merge_answers(answers: Vec<(&str, Vec<User>)>) -> Vec<Row<'_>> {
     let mut by_name = BTreeMap::<String, Vec<Row<'_>>>::new();
     for (addr, users) in answers {
         for user in users {
@@ -71,6 +71,7 @@ fn rights(user: &User) -> Markup {
                     div {
                         b { (entry.decision) } " " (entry.actions.join(", ")) " on " code { (entry.resource) }
                         @if !entry.source_ips.is_empty() { " from " (entry.source_ips.join(", ")) }
+                        // A policy of type `Default` applies only if none of the user's other entries matches.
                         @if policy_type(policy) == "Default" { ", if no other rule fits" }
                     }
                 }
@@ -86,24 +87,25 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         let users = cx.admin.users(addr, None).await?;
         Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
     });
-    let (answers, missing) = match answers.await {
+    let (answers, broker_errors) = match answers.await {
         Err(Failure::Client(error)) if is_unsupported_request(&error) || has_no_users(&error) => {
             let body = html! { p.empty { (with_code(USERS_OFF)) } };
             return Ok(Page::new("/users", "Users", body));
         }
         answers => answers?,
     };
-    let answered = answers.len();
-    let mut rows = merged(answers);
+    let answered_brokers = answers.len();
+    let mut rows = merge_answers(answers);
     rows.retain(|row| matches_search(&row.user.name, fields));
     let user_count = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
+    // Page links keep the search parameter `q`.
     let (shown, pages) = paginate(&rows, fields, "/users", &["q"]);
     let table = Table::of(shown)
         .text("User", |row| &row.user.name)
         .text("Status", |row| {
             html! {
                 @if row.user.is_disabled { (badge("warn", "disabled")) } @else { (badge("good", "enabled")) }
-                @if row.brokers.len() < answered { " only at " (row.brokers.join(", ")) }
+                @if row.brokers.len() < answered_brokers { " only at " (row.brokers.join(", ")) }
             }
         })
         .text("Rights", |row| rights(&row.user));
@@ -114,5 +116,5 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         (pages)
         p.dim { "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "." }
     };
-    Ok(Page::new("/users", "Users", body).notices(missing))
+    Ok(Page::new("/users", "Users", body).notices(broker_errors))
 }

@@ -26,7 +26,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
     // The roster lists the servers that the console has seen. If one has come or gone, the cached diagnosis is
     // outdated.
-    if site.roster.borrow_mut().take_change() {
+    if site.roster.borrow_mut().take_changed() {
         site.diagnoses.invalidate();
     }
     diagnosis::refresh_if_stale(site).await;
@@ -50,7 +50,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
             (plot("Lag of all groups", &samples.times, &[("lag", "", &samples.lag)]))
         }
         p.note {
-            "Totals and tables were read " (age(overview.snapshot.time_ms)) ". "
+            "Totals and tables were read " (age(overview.stats.time_ms)) ". "
             "The plots get a sample every " (site.interval.as_secs()) " s"
             @if let Some(last_ms) = samples.last_complete_ms { "; the last complete sample was taken " (age(last_ms)) }
             "."
@@ -72,7 +72,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
 
 pub(super) fn forget_missing(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     site.tokens.redeem(fields.get("token"))?;
-    site.roster.borrow_mut().forget_missing();
+    site.roster.borrow_mut().dismiss_missing();
     let body = html! {
         (banner("good", "Done.", html! { p { "The console has forgotten the missing servers." } }))
         div.actions { a.button href="/" { "Back" } }

@@ -1,6 +1,8 @@
 //! The server tables of the web console's home page: one for brokers, and one for name servers, filter servers and
-//! proxies. With `Layout::Nodes`, each broker shares a node with a name server and a filter server, which get no rows
-//! of their own.
+//! proxies.
+//!
+//! A `Node` is one broker's row. In a cluster of `minimq node` processes (`Layout::Nodes`), it also stands for the name
+//! server and filter server of that node, which get no rows of their own.
 
 use maud::{Markup, html};
 
@@ -20,15 +22,15 @@ struct Server<'s> {
     details: Markup,
 }
 
-/// A filter server that the name servers knew earlier.
+/// A filter server that was registered earlier, but no longer is.
 pub(super) struct MissingServer {
     pub(super) addr: String,
     since_ms: i64,
 }
 
-/// The filter servers that are no longer registered. Empty with `Layout::Nodes`, where a node's row covers its filter
-/// server.
-pub(super) fn missing(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
+/// The filter servers that are no longer registered, according to `roster`, the console's record of the servers that it
+/// has seen. Empty with `Layout::Nodes`.
+pub(super) fn missing_filter_servers(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
     let servers = roster
         .missing()
         .filter(|(pool, ..)| **pool == Pool::FilterServers && layout != Layout::Nodes);
@@ -49,18 +51,19 @@ fn health_badge(colour: Option<Colour>, word: &str) -> Markup {
 
 pub(super) fn nodes_table(state: &ClusterState) -> Markup {
     let nodes = Vec::from_iter(state.nodes());
-    let are_nodes = state.layout == Layout::Nodes;
+    let is_node_layout = state.layout == Layout::Nodes;
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
     let rate = |node: &Node, key: &str| {
         Some(first_rate(node.broker.stats.as_ref().ok()?, key).round() as i64)
     };
-    let mut table = Table::of(&nodes).text(if are_nodes { "Node" } else { "Broker" }, |node| {
-        node.name()
-    });
+    let mut table = Table::of(&nodes)
+        .text(if is_node_layout { "Node" } else { "Broker" }, |node| {
+            node.name()
+        });
     if state.topology.info.cluster_addr_table.len() > 1 {
         table = table.text("Cluster", |node| &node.broker.address.cluster);
     }
-    if are_nodes && state.sets.len() > 1 {
+    if is_node_layout && state.sets.len() > 1 {
         table = table.text("Set", |node| &node.broker.address.broker_name);
     }
     let table = table

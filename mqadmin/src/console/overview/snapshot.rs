@@ -24,12 +24,13 @@ const MAX_LAGGING_GROUPS: usize = 5;
 
 /// What the page has read from the cluster.
 pub(super) struct Overview {
-    pub(super) snapshot: StatsSnapshot,
+    pub(super) stats: StatsSnapshot,
     pub(super) topics: Vec<String>,
+    /// The broker sets (each a master and its slaves) of each cluster.
     pub(super) sets: Vec<ClusterSets>,
     pub(super) state: ClusterState,
     pub(super) missing_servers: Vec<MissingServer>,
-    /// The groups that have dead letters, with their number.
+    /// (Group, number of dead letters) for each group that has any.
     pub(super) dead_letters: Vec<(String, i64)>,
     /// Why some dead letters were not counted.
     pub(super) dead_letter_errors: Vec<String>,
@@ -45,25 +46,26 @@ impl Overview {
             ClusterState::read(cx, None),
             count_dead_letters(cx),
         );
-        let snapshot = snapshot?;
+        let stats = snapshot?;
         let (mut state, roster) = (state?, site.roster.borrow());
-        // Add the brokers that the console has seen earlier, but that the name servers have forgotten.
-        roster.amend(&mut state);
+        // The roster remembers the servers that the console has seen. Add its brokers that the name servers no longer
+        // list.
+        roster.merge_into(&mut state);
         Ok(Self {
-            snapshot,
+            stats,
             topics: topics?,
             sets,
-            missing_servers: servers::missing(&roster, state.layout),
+            missing_servers: servers::missing_filter_servers(&roster, state.layout),
             state,
             dead_letters,
             dead_letter_errors,
         })
     }
 
-    /// The groups that are behind, the longest wait first.
+    /// The groups with unconsumed messages, sorted by their lag in time, largest first.
     pub(super) fn lagging(&self) -> Vec<&GroupLag> {
         let mut groups = Vec::from_iter(
-            self.snapshot
+            self.stats
                 .groups
                 .iter()
                 .filter(|group| group.total.messages > 0),
@@ -76,7 +78,7 @@ impl Overview {
         let mut groups = self.lagging();
         groups.truncate(MAX_LAGGING_GROUPS);
         if groups.is_empty() {
-            return empty(if self.snapshot.has_all_groups() {
+            return empty(if self.stats.has_all_groups() {
                 "No group is behind."
             } else {
                 "The lag is unknown, because not every master has reported its groups."
@@ -87,7 +89,7 @@ impl Overview {
             .right_aligned("Members", |group| lag::members(group));
         lag::columns(table, |group| &group.total)
             .text("Lag history", |group| {
-                sparkline(&samples.times, samples.groups.of(&group.group), number)
+                sparkline(&samples.times, samples.groups.series(&group.group), number)
             })
             .render()
     }

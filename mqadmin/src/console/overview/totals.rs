@@ -30,7 +30,7 @@ fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
 }
 
 pub(super) fn render(overview: &Overview) -> Markup {
-    let snapshot = &overview.snapshot;
+    let snapshot = &overview.stats;
     let topics = overview
         .topics
         .iter()

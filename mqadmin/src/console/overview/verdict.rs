@@ -53,8 +53,8 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-/// A warning for a lagging group, if it has no members or its oldest message has waited `LATE_AFTER` and it is not
-/// catching up.
+/// A warning for a lagging group that either has no members or is late. A group is late if its oldest message has
+/// waited for `LATE_AFTER` and it is not catching up.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.members.is_empty() {
@@ -82,7 +82,7 @@ fn group_problems(overview: &Overview) -> Vec<Problem> {
             (count(groups.len() as i64, "group")) " have " a href="/dead-letters" { "dead letters" } "."
         }),
     }
-    if let Some(reason) = overview.snapshot.errors.first() {
+    if let Some(reason) = overview.stats.errors.first() {
         warnings.push(html! { "Not all groups were read: " (without_log_details(reason)) "." });
     }
     if let Some(reason) = overview.dead_letter_errors.first() {
@@ -96,9 +96,9 @@ fn group_problems(overview: &Overview) -> Vec<Problem> {
         .collect()
 }
 
-/// Whether the home page makes the check behind this finding itself, and so has a newer result than the cached
-/// diagnosis.
-fn is_superseded(finding: &Finding) -> bool {
+/// Whether the home page runs this finding's check itself. Its result is then fresher than the cached diagnosis, so the
+/// finding is left out.
+fn is_rechecked_by_home_page(finding: &Finding) -> bool {
     finding.is_server_finding
         || [
             "dead letters",
@@ -113,7 +113,7 @@ fn is_superseded(finding: &Finding) -> bool {
 fn diagnosis_problems(diagnosis: &Diagnosis) -> Vec<Problem> {
     let mut kinds: BTreeMap<(Severity, &str), i64> = BTreeMap::new();
     for finding in &diagnosis.findings {
-        if !is_superseded(finding) {
+        if !is_rechecked_by_home_page(finding) {
             *kinds.entry((finding.severity, finding.kind)).or_default() += 1;
         }
     }
@@ -149,7 +149,7 @@ pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup 
         None => {}
     }
     problems.sort_by_key(|(severity, _)| *severity);
-    let (kind, headline) = match problems.first() {
+    let (css_class, headline) = match problems.first() {
         Some((Severity::Error, _)) => ("bad", "The cluster has problems."),
         Some((Severity::Warning, _)) => ("warn", "The cluster is running, but needs attention."),
         None if recent.is_some() => ("good", "All is well."),
@@ -171,5 +171,5 @@ pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup 
             }
         }
     };
-    banner(kind, headline, details)
+    banner(css_class, headline, details)
 }
