@@ -210,7 +210,7 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
             // clap also returns `--help` as an error. That goes to standard output, and exits with 0.
             u8::from(error.use_stderr())
         }
-        Err(failure @ Failure::ReaderGone) => failure.status(),
+        Err(failure @ Failure::ReaderGone) => failure.exit_status(),
         Err(failure) => {
             // A failure may have several lines. Indenting them keeps a line break in a user-supplied name from forging
             // a line of output.
@@ -227,7 +227,7 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
             if matches!(failure, Failure::Usage(_) | Failure::Value { .. }) {
                 warn(&format!("  see: mqadmin help {name}"));
             }
-            failure.status()
+            failure.exit_status()
         }
     }
 }

@@ -10,7 +10,7 @@ use super::prose::with_code;
 use super::search_form::name_search;
 use super::site::Site;
 use crate::failure::Failure;
-use crate::failure::cause::has_no_users;
+use crate::failure::cause::is_user_management_off;
 use crate::failure::wording::USERS_OFF;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::settings::policy_type;
@@ -88,7 +88,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
     });
     let (answers, broker_errors) = match answers.await {
-        Err(Failure::Client(error)) if is_unsupported_request(&error) || has_no_users(&error) => {
+        Err(Failure::Client(error))
+            if is_unsupported_request(&error) || is_user_management_off(&error) =>
+        {
             let body = html! { p.empty { (with_code(USERS_OFF)) } };
             return Ok(Page::new("/users", "Users", body));
         }

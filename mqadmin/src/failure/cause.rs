@@ -1,6 +1,6 @@
-//! Classifies client errors that share a result code. RocketMQ answers most refusals with code 1 or 16, so only the
-//! remark (the response's error text) says what is wrong. This is the only module that branches on the text of an
-//! error.
+//! Classifies client errors that share a result code. RocketMQ answers most refusals with `SYSTEM_ERROR` or
+//! `NO_PERMISSION`, so only the remark (the response's error text) says what is wrong. This is the only module that
+//! branches on the text of an error.
 
 use minimq_client::internal::WRONG_BROKER;
 use minimq_client::{CallError, Error, ErrorKind, SendError};
@@ -15,7 +15,7 @@ pub(crate) enum Cause {
     /// An address leads to a broker of another cluster. The error names the remedy.
     WrongBroker,
     AccessControlOff,
-    /// Access control has refused a user of ACL 2.0.
+    /// Access control has refused a user of ACL 2.0, RocketMQ 5's scheme of users and policies.
     UserDenied,
     /// Access control has refused an account that is not an ACL 2.0 user, or an anonymous request.
     AccountDenied,
@@ -23,10 +23,12 @@ pub(crate) enum Cause {
     UserChange,
     /// The configuration key can be changed only in the server's file, not at run time.
     FixedKey,
+    /// The configuration key is known, but has no effect in this server.
     KeyWithoutEffect,
     UnknownKey,
     WrongQueue,
     Missing(Item),
+    /// A broker cannot read its archive (tiered storage).
     ArchiveUnreadable,
 }
 
@@ -50,7 +52,7 @@ impl Cause {
                 remark,
                 ..
             } if remark.contains("AclException: User:") => Some(Self::UserDenied),
-            // `USER_REMARK` prefixes the errors of user management, which share their code with denials.
+            // A denial. Errors of user management have the same code, and are told apart by the prefix `USER_REMARK`.
             Error::Refused { remark, .. }
                 if is_denied(error) && !remark.starts_with(USER_REMARK) =>
             {
@@ -130,7 +132,7 @@ pub(crate) fn is_denied(error: &Error) -> bool {
 
 /// Whether a broker has refused a request about users because user management is off.
 #[cfg(feature = "console")]
-pub(crate) fn has_no_users(error: &Error) -> bool {
+pub(crate) fn is_user_management_off(error: &Error) -> bool {
     let Error::Refused { remark, .. } = error else {
         return false;
     };

@@ -1,4 +1,8 @@
 //! The error type of `mqadmin` commands, with each error's exit status, its text and advice for the user.
+//!
+//! Error texts have two styles. *Terminal style* uses plain words for a person. It applies if the output goes to a
+//! terminal and the command was not called by its RocketMQ name. Otherwise texts keep the phrases and codes that
+//! scripts for RocketMQ's `mqadmin` look for.
 
 pub(crate) mod cause;
 pub(crate) mod wording;
@@ -17,7 +21,7 @@ use crate::dialect;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
     /// The reader of the output has closed the pipe.
-    Abandoned = 0,
+    OutputClosed = 0,
     Usage = 1,
     /// No server was reached.
     Unreached = 2,
@@ -33,7 +37,8 @@ pub(crate) enum Failure {
     /// The options contradict each other.
     #[error("{0}")]
     Usage(String),
-    /// A value is wrong. `name` is as the user knows it: `--offset`, `ACTIONS`, or a field of the console.
+    /// A value is invalid. `name` is where the user entered it: an option (`--offset`), a positional argument
+    /// (`ACTIONS`), or a form field of the web console.
     #[error("{name} {problem}")]
     Value { name: String, problem: String },
     /// The command line cannot be parsed, or asks for help.
@@ -53,7 +58,7 @@ pub(crate) enum Failure {
     /// There is no broker to ask.
     #[error("{0}")]
     Unreached(String),
-    /// The check of a file or value has found errors.
+    /// The operation was rejected, for example because a file or value failed validation.
     #[error("{0}")]
     Refused(String),
     /// A request to the cluster failed.
@@ -120,13 +125,13 @@ impl Failure {
         )
     }
 
-    pub(crate) fn status(&self) -> u8 {
+    pub(crate) fn exit_status(&self) -> u8 {
         self.kind() as u8
     }
 
     pub(crate) fn kind(&self) -> FailureKind {
         match self {
-            Self::ReaderGone => FailureKind::Abandoned,
+            Self::ReaderGone => FailureKind::OutputClosed,
             Self::Usage(_) | Self::Value { .. } | Self::Syntax(_) | Self::Declined(_) => {
                 FailureKind::Usage
             }
@@ -142,7 +147,7 @@ impl Failure {
                 FailureKind::NotFound
             }
             Self::Io { .. } => FailureKind::Refused,
-            Self::Client(error) => kind(error),
+            Self::Client(error) => classify_client_error(error),
         }
     }
 
@@ -173,10 +178,10 @@ impl Failure {
         }
     }
 
-    /// The error text: in plain words on a terminal, and otherwise with the result code, which scripts look for.
+    /// The error text, in the current style.
     pub(crate) fn describe(&self) -> String {
         match self {
-            Self::Client(error) => describe(error),
+            Self::Client(error) => describe_client_error(error),
             Self::UnknownCluster { cluster, known } if dialect::is_plain_mode() => {
                 format!("There is no cluster {cluster}. Known: {known}")
             }
@@ -191,18 +196,17 @@ impl Failure {
 
     /// As [`describe_at`](Self::describe_at), for an error that does not end the command.
     pub(crate) fn describe_error_at(addr: &str, error: &Error) -> String {
-        with_addr(describe(error), addr)
+        with_addr(describe_client_error(error), addr)
     }
 }
 
-/// For `map_err`: the failure of a step such as "read" with a file.
+/// Returns a closure for `map_err` that reports an I/O error as "cannot `verb` `path`".
 pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Error) -> Failure {
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// Formats a client error. Except in plain mode (output for a person at a terminal), appends its code in the form that
-/// scripts for RocketMQ's `mqadmin` look for.
-fn describe(error: &Error) -> String {
+/// Formats a client error. Except in terminal style, appends its response code as RocketMQ's `mqadmin` does.
+fn describe_client_error(error: &Error) -> String {
     if dialect::is_plain_mode() {
         return wording::without_next_attempt(&wording::plain(error));
     }
@@ -223,9 +227,9 @@ fn with_addr(text: String, addr: &str) -> String {
     }
 }
 
-/// Classifies a client error. Exit statuses must stay stable, and differ from [`Error::kind`]: here a closed topic is a
-/// refusal, and an offline group is "not found".
-fn kind(error: &Error) -> FailureKind {
+/// Classifies a client error. This does not use [`Error::kind`], because scripts rely on exit statuses that differ from
+/// it: a topic that is closed to the request counts as refused, and an offline group as not found.
+fn classify_client_error(error: &Error) -> FailureKind {
     match error {
         Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {
             FailureKind::Usage
@@ -233,7 +237,9 @@ fn kind(error: &Error) -> FailureKind {
         Error::NameServers { .. } | Error::Call(_) | Error::Timeout { .. } => {
             FailureKind::Unreached
         }
-        Error::SendFailed { source, .. } | Error::Interrupted { source } => kind(source),
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => {
+            classify_client_error(source)
+        }
         Error::TopicNotFound { .. }
         | Error::GroupNotFound { .. }
         | Error::BrokerNotFound { .. }
@@ -329,7 +335,7 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
-        // In plain mode, the error text already contains the remedy.
+        // In terminal style, the error text already contains the remedy.
         Cause::AccessControlOff if dialect::is_plain_mode() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
