@@ -53,7 +53,7 @@ pub(super) async fn requested_offset_change<'f>(
     kind: Kind,
     fields: &'f Fields,
 ) -> Result<(Position<'f>, OffsetChange), Failure> {
-    let position = Position::of(
+    let position = Position::read(
         cx,
         fields.required("group")?,
         fields.required("topic")?,

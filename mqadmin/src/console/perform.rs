@@ -12,7 +12,7 @@ use super::results::ActionResult;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::operations::dead_letters::{self, Handling};
+use crate::operations::dead_letters::{self, DeadLetterAction};
 use crate::operations::groups::{self, GroupUpdate};
 use crate::operations::offsets::{NewOffsets, Reset};
 use crate::operations::risks::Caller;
@@ -33,8 +33,8 @@ pub(super) async fn perform(
         Kind::Reset => reset(cx, fields, Some(fields.required("time")?)).await,
         Kind::Skip => reset(cx, fields, None).await,
         Kind::SendAgain => resend_dead_letter(cx, fields).await,
-        Kind::Replay => handle_dead_letters(cx, fields, Handling::Replay).await,
-        Kind::Discard => handle_dead_letters(cx, fields, Handling::Discard).await,
+        Kind::Replay => handle_dead_letters(cx, fields, DeadLetterAction::Replay).await,
+        Kind::Discard => handle_dead_letters(cx, fields, DeadLetterAction::Discard).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
             move_in_queue(cx, fields, kind).await
         }
@@ -205,18 +205,18 @@ async fn resend_dead_letter(cx: &Context, fields: &Fields) -> Result<ActionResul
 async fn handle_dead_letters(
     cx: &Context,
     fields: &Fields,
-    handling: Handling,
+    handling: DeadLetterAction,
 ) -> Result<ActionResult, Failure> {
     let group = fields.required("group")?;
     let outcome = dead_letters::handle(cx, group, &required_selection(fields)?, handling).await?;
     let letters = count(outcome.count, "dead letter");
     let left = count(outcome.remaining, "dead letter");
     let sentences = match handling {
-        Handling::Replay => html! {
+        DeadLetterAction::Replay => html! {
             "You sent " (letters) " to group " (group_link(group)) " again. The group has " (left) " left. "
             "Replayed messages wait in the group's retry topic until a member reads them. Pull consumers do not read that topic."
         },
-        Handling::Discard => html! {
+        DeadLetterAction::Discard => html! {
             "You discarded " (letters) " of group " (group_link(group)) ". The group has " (left) " left."
         },
     };

@@ -178,10 +178,10 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
     let previews = cx.map_concurrently(&brokers, |addr| {
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
-    let mut loss = RetentionLoss::of(&brokers, previews.await);
+    let mut loss = RetentionLoss::from_previews(&brokers, previews.await);
     // If some broker was not reached, the number of messages that would be deleted is unknown.
     let unreached = cx.reach.take_unreached();
-    loss.is_unknown |= !unreached.is_empty();
+    loss.has_failed_preview |= !unreached.is_empty();
     let details = html! {
         ul { @for line in loss.by_broker.iter().chain(&unreached) { li { (sentence(line)) } } }
     };

@@ -1,4 +1,5 @@
 //! Replays a consumer group's dead letters to the group, or discards them, in batches at each broker.
+//! A dead letter that has been replayed or discarded is called "handled".
 
 use std::ops::Range;
 
@@ -16,12 +17,12 @@ use crate::queries::one_queue::message_at;
 const BATCH_SIZE: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handling {
+pub(crate) enum DeadLetterAction {
     Replay,
     Discard,
 }
 
-pub(crate) struct Handled {
+pub(crate) struct DeadLetterOutcome {
     pub(crate) count: i64,
     pub(crate) remaining: i64,
     pub(crate) failures: Vec<String>,
@@ -32,26 +33,28 @@ pub(crate) async fn handle(
     cx: &Context,
     group: &str,
     selection: &Selection,
-    handling: Handling,
-) -> Result<Handled, Failure> {
+    action: DeadLetterAction,
+) -> Result<DeadLetterOutcome, Failure> {
+    // A broker that is down may hold dead letters too. This makes the command's exit status report such a broker.
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
     // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
     let dead_letters = DeadLetters::of(cx, group).await?;
-    let (bar, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());
+    let (progress, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());
     for dlq in &dead_letters.queues {
-        let done = handle_queue(cx, dlq, (group, selection, handling), &bar, &mut count);
+        let done = handle_queue(cx, dlq, (group, selection, action), &progress, &mut count);
         failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
     }
-    drop(bar);
+    drop(progress);
     // If nothing was handled, an error fails the whole command. Otherwise errors are listed in the result.
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
-    // Report a selection that matches nothing, provided that all brokers were read. A dry run handles nothing either,
-    // but records planned requests for its matches.
-    let is_planned = !cx.admin.planned().is_empty();
-    if count == 0 && !is_planned && !selection.is_all() && dead_letters.failures.is_empty() {
+    // Fail if the selection matched nothing although all brokers were read. In a dry run `count` is always 0, so
+    // matches show only in the list of requests that would have been sent.
+    let dry_run_has_matches = !cx.admin.planned().is_empty();
+    if count == 0 && !dry_run_has_matches && !selection.is_all() && dead_letters.failures.is_empty()
+    {
         return Err(dead_letters.none_matches(group));
     }
     let remaining = dead_letters.count() - count;
@@ -65,7 +68,7 @@ pub(crate) async fn handle(
     let failures = failures
         .chain(dead_letters.failures.iter().cloned())
         .collect();
-    Ok(Handled {
+    Ok(DeadLetterOutcome {
         count,
         remaining,
         failures,
@@ -77,39 +80,40 @@ pub(crate) async fn handle(
 async fn handle_queue(
     cx: &Context,
     dlq: &DeadLetterQueue,
-    (group, selection, handling): (&str, &Selection, Handling),
-    bar: &ProgressBar,
+    (group, selection, action): (&str, &Selection, DeadLetterAction),
+    progress: &ProgressBar,
     count: &mut i64,
 ) -> Result<(), Failure> {
     let (admin, addr) = (&cx.admin, &dlq.addr);
     let mut send = async |offsets: &[Range<i64>]| {
-        *count += match handling {
+        *count += match action {
             _ if offsets.is_empty() => 0,
-            Handling::Replay => admin.replay_dead_letters(addr, group, offsets).await?,
-            Handling::Discard => admin.discard_dead_letters(addr, group, offsets).await?,
+            DeadLetterAction::Replay => admin.replay_dead_letters(addr, group, offsets).await?,
+            DeadLetterAction::Discard => admin.discard_dead_letters(addr, group, offsets).await?,
         };
         Ok::<(), Failure>(())
     };
     // Discarding everything needs no reads, so corrupt messages are discarded too.
-    if handling == Handling::Discard && selection.is_all() {
+    if action == DeadLetterAction::Discard && selection.is_all() {
         for offsets in dlq.unhandled.chunks(BATCH_SIZE) {
             send(offsets).await?;
         }
-        bar.inc(dlq.count() as u64);
+        progress.inc(dlq.count() as u64);
         return Ok(());
     }
     // Collect consecutive offsets into ranges, and send them after every `BATCH_SIZE` letters.
-    let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
-    dlq.scan(cx, selection, bar, async |message| {
+    let (mut batch, mut letter_count) = (Vec::<Range<i64>>::new(), 0);
+    dlq.scan(cx, selection, progress, async |message| {
         let offset = message.queue_offset();
         match batch.last_mut() {
             Some(last) if last.end == offset => last.end += 1,
             _ => batch.push(offset..offset + 1),
         }
-        size += 1;
-        if size % BATCH_SIZE == 0 {
+        letter_count += 1;
+        if letter_count % BATCH_SIZE == 0 {
             send(&std::mem::take(&mut batch)).await?;
         }
+        // Continue the scan.
         Ok(true)
     })
     .await?;

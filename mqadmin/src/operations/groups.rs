@@ -1,5 +1,7 @@
-//! Creates, changes and deletes consumer groups. In a cluster with a catalog (the cluster-wide store of settings), an
-//! update goes to one master, the proposer; otherwise it goes to each master of the target.
+//! Creates, changes and deletes consumer groups at a *target*: the broker or cluster that the command names. If the
+//! cluster has a catalog (settings that the name servers keep for all brokers), an update goes to one master,
+//! the *proposer*, which writes it to the catalog. Otherwise it goes to the master of each broker set (a master and its
+//! slaves) in the target.
 
 use std::sync::Arc;
 
@@ -11,8 +13,8 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 use serde_json::Value;
 
-use super::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
-use super::risks::warn_of_group;
+use super::catalog::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
+use super::risks::warn_of_group_risks;
 use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
 use crate::connection::context::Context;
@@ -57,7 +59,7 @@ pub(crate) struct GroupUpdate<'u> {
     #[arg(short = 'o', long = "consumeMessageOrderly")]
     pub(crate) consume_message_orderly: Option<bool>,
     /// Their pauses between attempts, as JSON
-    #[arg(short = 'p', long = "groupRetryPolicy", value_parser = retry_policy)]
+    #[arg(short = 'p', long = "groupRetryPolicy", value_parser = parse_retry_policy)]
     pub(crate) retry_policy: Option<RetryPolicy>,
     /// Changes: +key=value or -key, several with ,
     #[arg(long, value_parser = |text: &str| attribute_changes(text.trim()))]
@@ -67,18 +69,18 @@ pub(crate) struct GroupUpdate<'u> {
     pub(crate) patch: bool,
 }
 
-pub(crate) fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
-    let wrong = |why: &dyn std::fmt::Display| {
+pub(crate) fn parse_retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
+    let usage_error = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!(
             r#"--groupRetryPolicy: {why}. Examples: {{"type":"CUSTOMIZED","customizedRetryPolicy":{{"next":[1000,5000]}}}} and {{"type":"EXPONENTIAL","exponentialRetryPolicy":{{"initial":5000,"max":60000,"multiplier":2}}}}"#
         ))
     };
-    let given: Value = serde_json::from_str(text).map_err(|error| wrong(&error))?;
-    let policy = RetryPolicy::from_json(text.as_bytes()).map_err(|error| wrong(&error))?;
+    let given: Value = serde_json::from_str(text).map_err(|error| usage_error(&error))?;
+    let policy = RetryPolicy::from_json(text.as_bytes()).map_err(|error| usage_error(&error))?;
     // The parser silently skips unknown fields and truncates fractions, so compare its result with the input.
     let understood = json_of(&policy);
     if understood != given {
-        return Err(wrong(&format!("only {understood} is understood")));
+        return Err(usage_error(&format!("only {understood} is understood")));
     }
     Ok(policy)
 }
@@ -86,7 +88,7 @@ pub(crate) fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
 pub(crate) struct GroupUpdated {
     pub(crate) brokers: Vec<String>,
     /// The configuration that was sent to the last broker.
-    pub(crate) last: Option<FullGroup>,
+    pub(crate) last_sent: Option<FullGroup>,
     pub(crate) failures: Vec<String>,
 }
 
@@ -140,9 +142,9 @@ impl GroupUpdate<'_> {
                 // A patch starts from this master's copy, or else from any other. A full update starts from the
                 // defaults, unless the group exists only at masters outside the target.
                 let base = if patch {
-                    copies.at(addr)?.or(copies.template())
+                    copies.at(addr)?.or(copies.any_copy())
                 } else {
-                    copies.elsewhere.as_ref()
+                    copies.copy_outside_target.as_ref()
                 };
                 let mut group = self.applied_to(
                     base.cloned()
@@ -155,20 +157,20 @@ impl GroupUpdate<'_> {
                     })
                     .filter(|changes| !changes.is_empty());
                 cx.admin.create_full_group(addr, &group).await?;
-                warn_of_group(cx, copies.at(addr).ok().flatten(), &group);
+                warn_of_group_risks(cx, copies.at(addr).ok().flatten(), &group);
                 Ok::<_, Error>(group)
             })
             .await?;
-        let Applied { brokers, failures } = match &catalog {
+        let ApplyOutcome { brokers, failures } = match &catalog {
             Some(catalog) => wait_until_applied(cx, catalog, ChangedEntries::Group(name)).await,
-            None => Applied {
+            None => ApplyOutcome {
                 brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
                 failures,
             },
         };
         Ok(GroupUpdated {
             brokers,
-            last: done.last().map(|(_, group)| group.clone()),
+            last_sent: done.last().map(|(_, group)| group.clone()),
             failures,
         })
     }
@@ -190,10 +192,10 @@ pub(crate) async fn delete_group(
     with_offsets: bool,
 ) -> Result<GroupDeleted, Failure> {
     let brokers = target.masters(cx).await?;
-    let known = cx
+    let lookups = cx
         .map_concurrently(&brokers, |addr| find::<FullGroup>(cx, addr, group))
         .await;
-    let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
+    let is_unknown = lookups.iter().all(|answer| matches!(answer, Ok(None)));
     let warning = is_unknown.then(|| {
         format!("no broker listed a group {group}; `mqadmin group list` shows the groups")
     });
@@ -229,7 +231,8 @@ pub(crate) async fn delete_group(
         );
         failures.dedup();
         if with_offsets {
-            // Called for its side effect: it records the sets without a master, which keep their offsets, as unreached.
+            // A broker set without a master keeps the group's offsets. Listing the masters again records such sets as
+            // unreached, so that the command reports them; the list itself is not needed.
             target.masters(cx).await?;
         }
     }

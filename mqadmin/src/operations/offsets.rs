@@ -22,7 +22,7 @@ pub(crate) struct Reset<'r> {
     pub(crate) for_cpp: bool,
 }
 
-pub(crate) struct ResetDone {
+pub(crate) struct ResetOutcome {
     pub(crate) queues: NewOffsets,
     pub(crate) failures: Vec<String>,
 }
@@ -46,7 +46,7 @@ impl<'r> Reset<'r> {
     }
 
     /// Performs the reset. An empty `target` means all brokers of the topic.
-    pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetDone, Failure> {
+    pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetOutcome, Failure> {
         let Self {
             group,
             topic,
@@ -54,8 +54,9 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // The retry command suggested for an unreached broker set names that set and a fixed time. It must neither
-        // reset the other sets again, nor skip messages that have arrived since.
+        // If a broker set (a master and its slaves) cannot be reached, mqadmin suggests a command to run later, in
+        // which `SET` stands for that set. Naming the set avoids resetting the others again. Replacing "latest" with
+        // the current time avoids skipping messages that arrive in between.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {
@@ -67,8 +68,9 @@ impl<'r> Reset<'r> {
         } else {
             format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")
         });
+        // One address for each broker set that has the topic.
         let addrs = target.brokers_with_topic(cx, topic).await?;
-        let (done, mut failures) = cx
+        let (online_results, mut failures) = cx
             .fan_out(&addrs, |addr| async move {
                 let answer = if for_cpp {
                     cx.admin
@@ -87,17 +89,20 @@ impl<'r> Reset<'r> {
             .await?;
 
         // `None` stands for a broker to which no member is connected.
-        if done.iter().all(|(_, table)| table.is_some()) {
-            let tables = done.into_iter().filter_map(|(_, table)| table);
-            return Ok(ResetDone {
+        if online_results.iter().all(|(_, table)| table.is_some()) {
+            let tables = online_results.into_iter().filter_map(|(_, table)| table);
+            return Ok(ResetOutcome {
                 queues: NewOffsets::Online(tables.flatten().collect()),
                 failures,
             });
         }
         // At least one broker has no connected member, so change the stored offsets at the brokers.
-        let addrs: Vec<String> = done.iter().map(|(addr, _)| (*addr).to_owned()).collect();
+        let addrs: Vec<String> = online_results
+            .iter()
+            .map(|(addr, _)| (*addr).to_owned())
+            .collect();
         let route = cx.admin.topic_route(topic).await?;
-        let (done, failed) = cx
+        let (offline_results, failed) = cx
             .fan_out(&addrs, |addr| {
                 let is_at_broker = |queue: &&MessageQueue| {
                     route
@@ -117,9 +122,12 @@ impl<'r> Reset<'r> {
                 }
             })
             .await?;
-        let resets = done.into_iter().flat_map(|(_, resets)| resets).collect();
+        let resets = offline_results
+            .into_iter()
+            .flat_map(|(_, resets)| resets)
+            .collect();
         failures.extend(failed);
-        Ok(ResetDone {
+        Ok(ResetOutcome {
             queues: NewOffsets::Offline(resets),
             failures,
         })

@@ -24,21 +24,21 @@ pub(crate) struct OffsetChange {
 pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
-    /// From the group's committed offset to the offset of its next message. Messages in between do not match its
-    /// filter, or have expired.
+    /// The offsets at which the group can be said to be: from its committed offset to the offset of its next message.
+    /// They differ if the messages in between do not match its filter, or have expired.
     current: RangeInclusive<i64>,
     /// The queue's minimum and maximum offsets.
     pub(crate) bounds: RangeInclusive<i64>,
     pub(crate) has_members: bool,
-    /// Whether the group receives and acknowledges messages one by one, instead of pulling. An offset change then takes
-    /// effect at once.
-    pub(crate) receives: bool,
+    /// Whether the group uses POP (receives and acknowledges messages one by one) instead of pulling. An offset change
+    /// then takes effect at once.
+    pub(crate) uses_pop: bool,
 }
 
 impl<'p> Position<'p> {
     /// Reads the position. What a connected member reports takes precedence, because the broker learns its progress
     /// seconds later.
-    pub(crate) async fn of(
+    pub(crate) async fn read(
         cx: &Context,
         group: &'p str,
         topic: &str,
@@ -61,8 +61,7 @@ impl<'p> Position<'p> {
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
             other => other?.connection_set,
         };
-        // For a group that acknowledges messages one by one, the broker knows the position: the oldest unacknowledged
-        // message.
+        // For a POP group, the broker knows the position: the oldest unacknowledged message.
         let received = cx.admin.received_queues_at(&addr, group).await?;
         if let Some(progress) = received.iter().find(|progress| progress.queue == queue) {
             let (current, bounds) = (
@@ -75,7 +74,7 @@ impl<'p> Position<'p> {
                 current,
                 bounds,
                 has_members: !members.is_empty(),
-                receives: true,
+                uses_pop: true,
             });
         }
         // Otherwise ask all members, to find the one that owns the queue.
@@ -111,7 +110,7 @@ impl<'p> Position<'p> {
             current,
             bounds: min..=stored.broker_offset,
             has_members: !members.is_empty(),
-            receives: false,
+            uses_pop: false,
         })
     }
 
@@ -151,6 +150,7 @@ impl<'p> Position<'p> {
         })
     }
 
+    /// Plans to set the offset to `to`. Fails unless the group is at `from`, and `to` is within the queue.
     pub(crate) fn plan_move(&self, from: i64, to: i64) -> Result<OffsetChange, Failure> {
         check_range(to, &self.bounds).map_err(|wrong| wrong.for_option("--to"))?;
         if !self.current.contains(&from) {

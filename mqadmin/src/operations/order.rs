@@ -32,7 +32,8 @@ pub(super) async fn is_declared_ordered(
         || matches!(cx.admin.order_config(name).await, Ok(Some(_)))
 }
 
-/// The topics of a master that have a locked queue, or a group with `consumeMessageOrderly`.
+/// The topics that are consumed in order at this master: a consumer has locked one of their queues, or a group with
+/// `consumeMessageOrderly` has offsets in them.
 pub(super) async fn consumed_in_order(
     cx: &Context,
     master: &str,
@@ -56,7 +57,11 @@ pub(super) async fn consumed_in_order(
 
 /// Warns about each ordered topic whose keys would move. Call it before the write permission of these masters is
 /// changed.
-pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], is_writable: bool) {
+pub(crate) async fn warn_if_permission_moves_keys(
+    cx: &Context,
+    masters: &[String],
+    will_be_writable: bool,
+) {
     let tables = cx
         .map_concurrently(masters, |addr| cx.admin.full_topics(addr))
         .await;
@@ -67,7 +72,7 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
             let (_, planned) = topics.entry(name).or_insert((topic, WritableQueues::new()));
             planned.insert(
                 addr,
-                if is_writable {
+                if will_be_writable {
                     writable_queues(topic)
                 } else {
                     0
@@ -91,7 +96,8 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
     .await;
 }
 
-/// Like `moves_keys`, with the topic's current route as the state before. `planned` is keyed by address.
+/// Whether `planned` maps keys to other queues than the topic's current route does. `planned` is keyed by master
+/// address.
 pub(super) async fn moves_routed_keys(
     cx: &Context,
     topic: &str,
@@ -118,7 +124,8 @@ pub(super) fn moves_keys<'a>(mut before: WritableQueues<'a>, planned: &WritableQ
     after.extend(planned);
     before.retain(|_, count| *count > 0);
     after.retain(|_, count| *count > 0);
-    // Closing or opening the whole topic only pauses its producers.
+    // No key moves if the topic has no writable queue before or after the change: that only pauses or resumes its
+    // producers.
     before != after && !before.is_empty() && !after.is_empty()
 }
 

@@ -1,6 +1,6 @@
-//! Edits and validates a topic's order configuration: a list of broker sets and queue counts, such as
-//! `broker-a:4;broker-b:4`, stored at the name servers. Producers map message keys to this fixed list, so it must be
-//! updated when the topic's queues change.
+//! Edits and validates a topic's order configuration: a list of broker sets (each a master and its slaves) and queue
+//! counts, such as `broker-a:4;broker-b:4`, stored at the name servers. Producers map message keys to this fixed list,
+//! so it must be updated when the topic's queues change.
 
 use std::collections::BTreeMap;
 
@@ -44,29 +44,31 @@ pub(crate) fn with_queues(
     Vec::from_iter(new.iter().map(|(set, count)| format!("{set}:{count}"))).join(";")
 }
 
-/// Checks that a configuration names only queues that exist: producers follow it regardless, and those sends would
-/// fail. A mismatch is an error if the cluster's catalog lists the topic's sets, and otherwise a warning, because a set
-/// may just be down.
+/// Checks that a configuration names only queues that exist. Producers follow it regardless, so sends to other queues
+/// would fail.
+///
+/// A mismatch is an error if the catalog (the cluster-wide settings) lists the topic's queues. With only the route to
+/// go by, it is a warning, because a set may just be down.
 pub(crate) async fn check_queues(
     cx: &Context,
     topic: &str,
     order_config: &str,
 ) -> Result<(), Failure> {
-    let mut known = BTreeMap::new();
+    let mut queue_counts = BTreeMap::new();
     if let Ok(route) = cx.admin.topic_route(topic).await {
         let counts = route.data.queue_datas.into_iter();
-        known.extend(counts.map(|set| {
+        queue_counts.extend(counts.map(|set| {
             (
                 set.broker_name,
                 set.read_queue_nums.max(set.write_queue_nums),
             )
         }));
     }
-    let mut is_certain = false;
+    let mut is_in_catalog = false;
     for catalog in cx.topology().await?.catalogs {
         if let Ok(Some(copies)) = in_catalog(cx, &catalog, topic).await {
-            is_certain = true;
-            known.extend(
+            is_in_catalog = true;
+            queue_counts.extend(
                 copies.into_iter().map(|(set, config)| {
                     (set, config.read_queue_nums.max(config.write_queue_nums))
                 }),
@@ -74,7 +76,7 @@ pub(crate) async fn check_queues(
         }
     }
     for (set, configured) in parse_order_config(order_config) {
-        let actual = match known.get(set) {
+        let actual = match queue_counts.get(set) {
             None if configured > 0 => "no queues".to_owned(),
             Some(&count) if configured > count => format!("only {}", text::count(count, "queue")),
             _ => continue,
@@ -82,7 +84,7 @@ pub(crate) async fn check_queues(
         let problem = format!(
             "topic {topic} has {actual} at {set}, so sends to {set}:{configured} would fail: `mqadmin topic describe {topic}` shows its queues"
         );
-        if is_certain {
+        if is_in_catalog {
             return Err(Failure::Refused(problem));
         }
         cx.reach.warn(problem);

@@ -1,5 +1,8 @@
 //! Risky changes of topics and groups: brokers accept them, although they lose messages, break their order or do not
 //! work as written. [`Risk::reaction`] says what each kind of command does about a risk.
+//!
+//! A "set" is a broker set (a master and its slaves). The catalog is the optional cluster-wide store of settings on the
+//! name servers; `topic resize` needs it to change queues without breaking the order.
 
 use minimq_protocol::body::{FullGroup, RetryPolicy};
 
@@ -11,9 +14,10 @@ use crate::output::text;
 pub(crate) enum Caller {
     /// A one-word command such as `updateTopic`, which behaves as in RocketMQ.
     #[default]
-    Flat,
+    RocketMqStyle,
     /// A noun-verb command such as `topic alter`.
-    Verb,
+    NounVerb,
+    /// The web console.
     #[cfg_attr(not(feature = "console"), expect(dead_code))]
     Console,
     Import,
@@ -73,9 +77,9 @@ pub(crate) enum Risk {
 
 impl Risk {
     pub(crate) fn reaction(&self, caller: Caller) -> Reaction {
-        use Caller::{Apply, Console, Import, Verb};
+        use Caller::{Apply, Console, Import, NounVerb};
         match (self, caller) {
-            (Self::MovedKeys { has_catalog: true }, Verb | Apply) => Reaction::Resize,
+            (Self::MovedKeys { has_catalog: true }, NounVerb | Apply) => Reaction::Resize,
             // A web page cannot wait for a resize to finish.
             (Self::MovedKeys { has_catalog: true }, Console) => Reaction::Refuse,
             (
@@ -87,7 +91,9 @@ impl Risk {
                 | Self::UnorderedGroup,
                 _,
             ) => Reaction::Warn,
-            (Self::HiddenMessages { .. }, Verb | Console | Import) | (_, Apply) => Reaction::Refuse,
+            (Self::HiddenMessages { .. }, NounVerb | Console | Import) | (_, Apply) => {
+                Reaction::Refuse
+            }
             (risk, Import) if risk.concerns_stored_messages() => Reaction::Refuse,
             _ => Reaction::Warn,
         }
@@ -104,7 +110,7 @@ impl Risk {
     }
 
     /// The path of the setting that causes the risk, below its topic or group in a cluster file.
-    pub(crate) fn keys(&self) -> &'static [&'static str] {
+    pub(crate) fn setting_path(&self) -> &'static [&'static str] {
         match self {
             Self::UnreadQueues { .. } | Self::MovedKeys { .. } | Self::StillPaused => {
                 &["writeQueueNums"]
@@ -123,21 +129,24 @@ impl Risk {
 
     /// The risks that a change of a group introduces. Those that the group had `before` are omitted.
     pub(crate) fn of_group(before: Option<&FullGroup>, after: &FullGroup) -> Vec<Self> {
-        let is_new = |holds: fn(&FullGroup) -> bool| holds(after) && !before.is_some_and(holds);
+        let becomes_true =
+            |condition: fn(&FullGroup) -> bool| condition(after) && !before.is_some_and(condition);
         let mut risks = Vec::new();
-        if is_new(|group| group.retry_queue_nums == 0) {
+        if becomes_true(|group| group.retry_queue_nums == 0) {
             risks.push(Self::NoRetryQueue);
         }
-        if is_new(|group| {
+        if becomes_true(|group| {
             group
                 .extras
                 .group_retry_policy
                 .as_ref()
-                .is_some_and(is_ignored)
+                .is_some_and(has_ignored_exponential_settings)
         }) {
             risks.push(Self::IgnoredRetryPolicy);
         }
-        if before.is_some() && is_new(|group| group.extras.consume_message_orderly != Some(true)) {
+        if before.is_some()
+            && becomes_true(|group| group.extras.consume_message_orderly != Some(true))
+        {
             risks.push(Self::UnorderedGroup);
         }
         risks
@@ -145,12 +154,12 @@ impl Risk {
 }
 
 /// Whether a policy has exponential settings that are ignored because it lacks a type.
-pub(crate) fn is_ignored(policy: &RetryPolicy) -> bool {
+pub(crate) fn has_ignored_exponential_settings(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
 /// Warns about each risk of a group change. Used by all commands except `apply`.
-pub(crate) fn warn_of_group(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
+pub(crate) fn warn_of_group_risks(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));
     }

@@ -13,18 +13,20 @@ use crate::output::text;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::topics::reserve_hours;
 
-/// The hours for which the topic keeps messages now, if a `reserve.time` of `hours` is shorter.
-pub(crate) async fn shortened_from(
+/// If setting `reserve.time` to `new_hours` would shorten the topic's retention, returns the current retention in
+/// hours.
+pub(crate) async fn current_hours_if_shortened(
     cx: &Context,
     addr: &str,
     topic: &FullTopic,
-    hours: i64,
+    new_hours: i64,
 ) -> Result<Option<i64>, Error> {
-    if let Some(before) = reserve_hours(topic).filter(|before| hours.max(0) < *before) {
+    if let Some(before) = reserve_hours(topic).filter(|before| new_hours.max(0) < *before) {
         return Ok(Some(before));
     }
-    // Only the broker knows a retention that comes from its configuration or from the archive.
-    let change = format!("+reserve.time={hours}");
+    // The current retention may also come from the broker's configuration or its archive, so ask the broker. Its
+    // preview counts, in `topics`, the topics whose retention would get shorter.
+    let change = format!("+reserve.time={new_hours}");
     match cx
         .admin
         .preview_attributes(addr, &topic.topic_name, &change)
@@ -47,7 +49,7 @@ where
     if !confirmation::should_ask(&cx.common) {
         return Ok(());
     }
-    let loss = RetentionLoss::of(brokers, cx.map_concurrently(brokers, preview).await);
+    let loss = RetentionLoss::from_previews(brokers, cx.map_concurrently(brokers, preview).await);
     for line in &loss.by_broker {
         warn(line);
     }
@@ -60,12 +62,12 @@ where
 pub(crate) struct RetentionLoss {
     /// A line for each broker at which a retention gets shorter, or whose preview failed.
     pub(crate) by_broker: Vec<String>,
-    pub(crate) is_unknown: bool,
+    pub(crate) has_failed_preview: bool,
     messages: i64,
 }
 
 impl RetentionLoss {
-    pub(crate) fn of(
+    pub(crate) fn from_previews(
         brokers: &[String],
         previews: Vec<Result<PreviewExpiryResponse, Error>>,
     ) -> Self {
@@ -83,7 +85,7 @@ impl RetentionLoss {
                     ));
                 }
                 Err(error) => {
-                    loss.is_unknown = true;
+                    loss.has_failed_preview = true;
                     loss.by_broker
                         .push(Failure::describe_error_at(addr, &error));
                 }
@@ -94,7 +96,7 @@ impl RetentionLoss {
 
     /// One sentence about the loss. `None` if no retention gets shorter.
     pub(crate) fn summary(&self) -> Option<String> {
-        if self.is_unknown {
+        if self.has_failed_preview {
             return Some(
                 "A shorter time removes messages, and not every broker can tell how many"
                     .to_owned(),

@@ -1,5 +1,6 @@
-//! Reads the existing copies of a topic's or group's settings from the masters. When an update creates the topic or
-//! group at a further broker set (a master and its slaves), an existing copy serves as the template.
+//! Reads the existing settings of a topic or consumer group before an update. Each broker set (a master and its slaves)
+//! has its own *copy* of them, and the *targets* are the masters to be updated. If a target has no copy yet, another
+//! set's copy serves as the *template* for it.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ pub(super) struct Copies<T> {
     /// By the address of each master that is to be changed.
     at_targets: BTreeMap<String, Result<Option<T>, Error>>,
     /// A copy from another set of the cluster. Read only if no target has one.
-    pub(super) elsewhere: Option<T>,
-    /// Whether every set that was needed has answered.
+    pub(super) copy_outside_target: Option<T>,
+    /// Whether all sets that had to be asked have answered.
     is_complete: bool,
 }
 
@@ -28,9 +29,9 @@ impl<T: Entry> Copies<T> {
         let mut copies = Self {
             is_complete: cx.reach.unreached_count() == 0 && answers.iter().all(Result::is_ok),
             at_targets: targets.iter().cloned().zip(answers).collect(),
-            elsewhere: None,
+            copy_outside_target: None,
         };
-        if copies.template().is_none() && copies.is_absent_at_a_target() {
+        if copies.any_copy().is_none() && copies.is_absent_at_a_target() {
             let others = other_masters(cx, targets).await;
             copies.is_complete &= others.iter().all(Option::is_some);
             let others = Vec::from_iter(others.into_iter().flatten());
@@ -38,7 +39,7 @@ impl<T: Entry> Copies<T> {
                 .map_concurrently(&others, |addr| find::<T>(cx, addr, name))
                 .await;
             copies.is_complete &= answers.iter().all(Result::is_ok);
-            copies.elsewhere = answers.into_iter().flatten().flatten().next();
+            copies.copy_outside_target = answers.into_iter().flatten().flatten().next();
         }
         copies
     }
@@ -56,11 +57,11 @@ impl<T: Entry> Copies<T> {
             .values()
             .flatten()
             .flatten()
-            .chain(&self.elsewhere)
+            .chain(&self.copy_outside_target)
     }
 
-    /// The copy from which a new one is made.
-    pub(super) fn template(&self) -> Option<&T> {
+    /// The first existing copy, preferring the targets.
+    pub(super) fn any_copy(&self) -> Option<&T> {
         self.all().next()
     }
 
@@ -70,10 +71,11 @@ impl<T: Entry> Copies<T> {
             .any(|answer| matches!(answer, Ok(None)))
     }
 
-    /// Fails if no copy was found but an unreached set may have one. A patch would then create the topic or group with
-    /// defaults, and repeating the command later would not correct that.
+    /// Fails if no copy was found, but an unreachable set may have one. A partial update (patch) would then create the
+    /// topic or group with defaults instead of that set's settings, and repeating the command later would not correct
+    /// that.
     pub(super) fn refuse_blind_patch(&self, what: &str) -> Result<(), Failure> {
-        if self.is_absent_at_a_target() && self.template().is_none() && !self.is_complete {
+        if self.is_absent_at_a_target() && self.any_copy().is_none() && !self.is_complete {
             return Err(Failure::NotFoundSoFar(format!(
                 "nothing is changed, because no set that answers has the settings of {what}"
             )));
@@ -81,21 +83,21 @@ impl<T: Entry> Copies<T> {
         Ok(())
     }
 
-    /// The attribute changes (`+key`, `-key`) for one master. A new copy also gets the template's attributes. A removal
-    /// that only other sets need is omitted, so that a command that missed a set can be repeated.
+    /// The attribute changes (`+key` to set, `-key` to remove) to send to the master at `addr`: the `requested` ones,
+    /// plus the template's attributes if that master has no copy yet.
     pub(super) fn attribute_changes(
         &self,
         addr: &str,
         requested: Option<&Attributes>,
         attributes_of: fn(&T) -> Option<&Attributes>,
     ) -> Option<Attributes> {
-        let Ok(local) = self.at(addr) else {
+        let Ok(target_copy) = self.at(addr) else {
             return requested.cloned();
         };
         let mut changes = requested.cloned().unwrap_or_default();
         let inherited = self
-            .template()
-            .filter(|_| local.is_none())
+            .any_copy()
+            .filter(|_| target_copy.is_none())
             .and_then(attributes_of);
         for (key, value) in inherited.into_iter().flatten() {
             if !changes.contains_key(&format!("-{key}")) {
@@ -104,19 +106,20 @@ impl<T: Entry> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
-        // Keep a removal if this master has the key, or if no copy has it, so that the broker sees a mistyped key.
-        changes.retain(|signed, _| {
-            let Some(key) = signed.strip_prefix('-') else {
+        // Drop the removal of a key that only other sets still have, so that a command that missed a set can be
+        // repeated. If no set has the key, it may be mistyped, so keep the removal for the broker to reject.
+        changes.retain(|prefixed_key, _| {
+            let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;
             };
             let has_key = |copy: &T| attributes_of(copy).is_some_and(|all| all.contains_key(key));
-            local.is_some_and(has_key) || !self.all().any(has_key)
+            target_copy.is_some_and(has_key) || !self.all().any(has_key)
         });
         (requested.is_some() || !changes.is_empty()).then_some(changes)
     }
 }
 
-/// The master of each other set of the cluster, if it has one.
+/// The master's address for each set of the targets' cluster that is not a target. `None` for a set without a master.
 async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> {
     // Errors are ignored: a command that names a broker by its address must work without a name server.
     let info = cx

@@ -15,7 +15,7 @@ use super::order::{
 use super::order_config::parse_order_config;
 use super::risks::{Caller, Reaction, Risk};
 use super::scaling::resize::resize_to;
-use super::shorter_time::shortened_from;
+use super::shorter_time::current_hours_if_shortened;
 use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
@@ -36,7 +36,7 @@ pub(crate) struct TopicPlan<'p> {
     /// The planned configuration. Sets that are not listed keep their queues.
     pub(crate) after: &'p PlannedConfigs,
     /// The new retention (`reserve.time`), if the change sets one.
-    pub(crate) hours: Option<i64>,
+    pub(crate) retention_hours: Option<i64>,
 }
 
 impl TopicPlan<'_> {
@@ -80,7 +80,7 @@ impl TopicPlan<'_> {
     pub(crate) async fn risks(&self, cx: &Context) -> Vec<Risk> {
         let mut risks = Vec::new();
         // The number of queues that are written but not read.
-        let unread = |topic: &TopicConfig| {
+        let unread_queue_count = |topic: &TopicConfig| {
             writable_queues(topic)
                 .saturating_sub(topic.read_queue_nums)
                 .max(0)
@@ -88,14 +88,14 @@ impl TopicPlan<'_> {
         for (set, after) in self.after {
             let before = self.before.get(set);
             let read = after.read_queue_nums;
-            if unread(after) > before.map_or(0, |topic| unread(topic)) {
+            if unread_queue_count(after) > before.map_or(0, |topic| unread_queue_count(topic)) {
                 risks.push(Risk::UnreadQueues {
                     written: after.write_queue_nums,
                     read,
                 });
             }
             if let Some(before) = before.filter(|before| before.read_queue_nums > read) {
-                risks.extend(self.hidden_messages(cx, set, read).await);
+                risks.extend(self.hidden_messages_risk(cx, set, read).await);
                 risks.push(Risk::FewerQueues {
                     before: before.read_queue_nums,
                     after: read,
@@ -103,10 +103,10 @@ impl TopicPlan<'_> {
             }
         }
         for (set, before) in self.before {
-            risks.extend(self.shorter_retention(cx, set, before).await);
+            risks.extend(self.shorter_retention_risk(cx, set, before).await);
         }
         // Users may expect a newly set -1 or 0 to mean "for ever", but both mean the broker's default.
-        if let Some(hours @ (-1 | 0)) = self.hours
+        if let Some(hours @ (-1 | 0)) = self.retention_hours
             && self
                 .before
                 .values()
@@ -114,7 +114,7 @@ impl TopicPlan<'_> {
         {
             risks.push(Risk::NoUnlimitedRetention { hours });
         }
-        risks.extend(self.closed_ordered_sets(cx).await);
+        risks.extend(self.closed_ordered_set_risks(cx).await);
         if self.is_paused(cx).await {
             risks.push(Risk::StillPaused);
         } else if self.moves_keys(cx).await
@@ -135,30 +135,36 @@ impl TopicPlan<'_> {
     }
 
     /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read.
-    async fn hidden_messages(&self, cx: &Context, set: &str, first_queue: i32) -> Option<Risk> {
+    async fn hidden_messages_risk(
+        &self,
+        cx: &Context,
+        set: &str,
+        first_queue: i32,
+    ) -> Option<Risk> {
         let mut query = RemainsQuery::default();
         query.first_queues = Some(BTreeMap::from([(self.name.to_owned(), first_queue)]));
         let master = self.catalog?.master_of(set)?;
-        let left = cx.admin.count_remains(master, &query).await.ok()?.items;
-        (!left.is_empty()).then(|| Risk::HiddenMessages {
-            summary: summary(&left),
+        let remaining = cx.admin.count_remains(master, &query).await.ok()?.items;
+        (!remaining.is_empty()).then(|| Risk::HiddenMessages {
+            summary: summary(&remaining),
         })
     }
 
-    async fn shorter_retention(
+    async fn shorter_retention_risk(
         &self,
         cx: &Context,
         set: &String,
         before: &FullTopic,
     ) -> Option<Risk> {
-        let hours = self.hours?;
-        // With a catalog, attributes concern all sets.
+        let hours = self.retention_hours?;
+        // With a catalog, a topic's attributes apply to all sets, so the retention also changes at sets that `after`
+        // does not list.
         let is_changed = self.catalog.is_some() || self.after.contains_key(set);
         if !is_changed || reserve_hours(before) == Some(hours) {
             return None;
         }
         if let Some(master) = self.master_of(set)
-            && let Ok(old_hours) = shortened_from(cx, master, before, hours).await
+            && let Ok(old_hours) = current_hours_if_shortened(cx, master, before, hours).await
         {
             return old_hours.map(|old_hours| Risk::ShorterRetention { old_hours });
         }
@@ -169,7 +175,7 @@ impl TopicPlan<'_> {
 
     /// A risk for each set that becomes unwritable while the topic's order configuration (its fixed list of queues)
     /// still names it. RocketMQ producers keep sending to such a set.
-    async fn closed_ordered_sets(&self, cx: &Context) -> Vec<Risk> {
+    async fn closed_ordered_set_risks(&self, cx: &Context) -> Vec<Risk> {
         let was_open = |set: &str| {
             self.before
                 .get(set)
@@ -223,7 +229,8 @@ impl TopicPlan<'_> {
             .map(|(set, topic)| (set.as_str(), writable_queues(topic)));
         let (mut before, mut after) = (BTreeMap::from_iter(before), BTreeMap::from_iter(after));
         let Some(catalog) = self.catalog else {
-            // Only the route shows the sets that the command does not name.
+            // Without a catalog, `before` covers only the masters that the command names, so compare with the topic's
+            // route, which has all sets.
             return before != after && moves_routed_keys(cx, self.name, &after).await;
         };
         before.retain(|set, _| catalog.is_active(set));
@@ -231,6 +238,7 @@ impl TopicPlan<'_> {
         moves_keys(before, &after)
     }
 
+    /// Whether the topic has messages, or might have some at a set whose master is down.
     async fn may_have_messages(&self, cx: &Context) -> bool {
         self.before.keys().any(|set| self.master_of(set).is_none())
             || may_have_messages(cx, self.name).await

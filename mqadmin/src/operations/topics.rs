@@ -1,6 +1,10 @@
-//! Creates, changes and deletes topics. In a cluster with a catalog (the cluster-wide store of settings), one master
-//! makes the change for all broker sets; otherwise each master is asked. An update also maintains the topic's order
-//! configuration: the fixed list of queues, stored at the name servers, to which producers map keys.
+//! Creates, changes and deletes topics. Each broker set (a master and its slaves) has its own *copy* of a topic's
+//! configuration. In a cluster with a catalog (the cluster-wide store of settings), one master makes the change for all
+//! sets; otherwise each master is asked.
+//!
+//! A *patch* changes only the given settings, while a full update resets the others to their defaults. An update also
+//! maintains the topic's *order configuration*: the fixed list of queues, stored at the name servers, to which
+//! producers map keys.
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
@@ -35,7 +39,7 @@ pub(crate) struct TopicUpdate<'u> {
     pub(crate) caller: Caller,
     #[arg(skip)]
     pub(crate) name: &'u str,
-    /// With `order` off, also removes the order configuration, which the stock tool leaves.
+    /// With `order` off, also removes the order configuration, which RocketMQ's `mqadmin` leaves.
     #[arg(skip)]
     pub(crate) removes_order_config: bool,
     /// Queues to read from [default: 8]
@@ -45,7 +49,7 @@ pub(crate) struct TopicUpdate<'u> {
     #[arg(short, long = "writeQueueNums", value_parser = within(0..=MAX_QUEUES))]
     pub(crate) write_queues: Option<i32>,
     /// 2 write, 4 read, 6 both [default: 6]
-    #[arg(short, long, value_parser = permission)]
+    #[arg(short, long, value_parser = parse_permission)]
     pub(crate) perm: Option<i32>,
     /// Keep the order configuration of an ordered topic [default: false]
     #[arg(short, long)]
@@ -67,7 +71,7 @@ pub(crate) struct TopicUpdate<'u> {
     pub(crate) only_existing: bool,
 }
 
-pub(crate) fn permission(text: &str) -> Result<i32, WrongValue> {
+pub(crate) fn parse_permission(text: &str) -> Result<i32, WrongValue> {
     match integer(text)? {
         allowed @ (2 | 4 | 6) => Ok(allowed),
         other => Err(WrongValue(format!(
@@ -93,7 +97,7 @@ pub(crate) struct StoredTopic {
 pub(crate) struct OrderChange {
     pub(crate) value: String,
     /// Whether `value` replaced the whole configuration. If not, the sets that it does not name kept their entries.
-    pub(crate) replaces: bool,
+    pub(crate) replaces_all: bool,
 }
 
 pub(crate) fn new_topic(name: &str) -> TopicConfig {
@@ -105,7 +109,7 @@ pub(crate) fn new_topic(name: &str) -> TopicConfig {
 }
 
 /// The attributes of `after` that are new or different, with the `+` prefix that a request needs.
-pub(crate) fn signed_changes(
+pub(crate) fn prefixed_changes(
     before: Option<&Attributes>,
     after: Option<Attributes>,
 ) -> Option<Attributes> {
@@ -154,10 +158,10 @@ impl TopicUpdate<'_> {
     /// sets need the same number.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
-            copies.at(addr)?.or(copies.template())
+            copies.at(addr)?.or(copies.any_copy())
         } else {
             copies
-                .elsewhere
+                .copy_outside_target
                 .as_ref()
                 .filter(|topic| has_priorities(topic))
         };
@@ -193,14 +197,18 @@ impl TopicUpdate<'_> {
             catalog: None,
             before: &masters.iter().filter_map(before).collect(),
             after: &masters.iter().filter_map(after).collect(),
-            hours: hours_in(self.attributes.as_deref()),
+            retention_hours: requested_reserve_hours(self.attributes.as_deref()),
         };
         plan.handle_risks(cx, self.caller).await
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
         let update = TopicUpdate {
-            attributes: self.attributes.as_deref().map(with_hours).transpose()?,
+            attributes: self
+                .attributes
+                .as_deref()
+                .map(normalize_reserve_time)
+                .transpose()?,
             ..*self
         };
         match PlacedTopic::read(cx, target, self.name).await? {
@@ -219,20 +227,22 @@ impl TopicUpdate<'_> {
     ) -> Result<TopicUpdated, Failure> {
         let (name, attributes) = (self.name, self.attributes.as_deref());
         let mut planned = self.planned_in_catalog(before)?;
-        refuse_unlimited_retention(attributes, before.copies.values())?;
-        let adds_sets =
-            !before.copies.is_empty() && planned.keys().any(|set| !before.copies.contains_key(set));
-        let step = self.order_step(cx, adds_sets).await?;
+        refuse_unlimited_retention(attributes, before.configs_by_set.values())?;
+        let adds_sets = !before.configs_by_set.is_empty()
+            && planned
+                .keys()
+                .any(|set| !before.configs_by_set.contains_key(set));
+        let step = self.plan_order_step(cx, adds_sets).await?;
         // Attributes apply to all sets, even if `-b` names a single broker.
-        let holders = before.masters_of(before.copies.keys());
-        self.confirm_shorter_retention(cx, &holders, holders.len() < before.copies.len())
+        let holders = before.masters_of(before.configs_by_set.keys());
+        self.confirm_shorter_retention(cx, &holders, holders.len() < before.configs_by_set.len())
             .await?;
         let plan = TopicPlan {
             name,
             catalog: Some(&before.catalog),
-            before: &before.copies,
+            before: &before.configs_by_set,
             after: &planned,
-            hours: hours_in(attributes),
+            retention_hours: requested_reserve_hours(attributes),
         };
         plan.handle_risks(cx, self.caller).await?;
         self.check_unread_queues(cx, &before.masters_of(planned.keys()))
@@ -241,12 +251,12 @@ impl TopicUpdate<'_> {
             .apply_placements(cx, &mut planned, attributes)
             .await?;
         let attributes = match attributes {
-            Some(_) => before.attributes_now(cx, name).await,
+            Some(_) => before.fetch_attributes(cx, name).await,
             None => None,
         };
         // The order configuration is replaced only after a complete change of the whole cluster. Otherwise the other
         // sets keep their entries.
-        let replaces = target.broker.is_none() && applied.failures.is_empty();
+        let replaces_all = target.broker.is_none() && applied.failures.is_empty();
         // Leaves out the sets that are down.
         let stored = planned
             .iter()
@@ -262,7 +272,7 @@ impl TopicUpdate<'_> {
             order: None,
             failures: applied.failures,
         };
-        done.change_order(cx, name, step, before.write_queues(&planned), replaces)
+        done.change_order(cx, name, step, before.write_queues(&planned), replaces_all)
             .await;
         Ok(done)
     }
@@ -273,16 +283,16 @@ impl TopicUpdate<'_> {
         if let Some(denial) = before.denial.as_ref().filter(|_| self.patch) {
             return Err(denial.clone().into());
         }
-        let template = before.copies.values().next();
+        let any_copy = before.configs_by_set.values().next();
         let sets = before
             .sets()
-            .filter(|(_, local)| local.is_some() || !self.only_existing);
-        let planned = PlannedConfigs::from_iter(sets.map(|(set, local)| {
+            .filter(|(_, set_copy)| set_copy.is_some() || !self.only_existing);
+        let planned = PlannedConfigs::from_iter(sets.map(|(set, set_copy)| {
             let base = if self.patch {
-                local.or(template)
+                set_copy.or(any_copy)
             } else {
-                template.filter(|topic| {
-                    has_priorities(topic) && before.sets().all(|(_, local)| local.is_none())
+                any_copy.filter(|topic| {
+                    has_priorities(topic) && before.sets().all(|(_, set_copy)| set_copy.is_none())
                 })
             };
             (set.to_owned(), self.based_on(base))
@@ -361,7 +371,7 @@ impl TopicUpdate<'_> {
     }
 
     /// Decides what to do with the order configuration. Fails early if the name servers would refuse that.
-    async fn order_step(
+    async fn plan_order_step(
         &self,
         cx: &Context,
         adds_sets: bool,
@@ -417,8 +427,8 @@ impl TopicUpdate<'_> {
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
         self.check_risks_at(cx, copies, &brokers).await?;
-        let adds_sets = copies.is_absent_at_a_target() && copies.template().is_some();
-        let step = self.order_step(cx, adds_sets).await?;
+        let adds_sets = copies.is_absent_at_a_target() && copies.any_copy().is_some();
+        let step = self.plan_order_step(cx, adds_sets).await?;
         self.confirm_shorter_retention(cx, &brokers, false).await?;
         let requested = changes
             .map(attribute_changes)
@@ -455,7 +465,7 @@ impl TopicUpdate<'_> {
         let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
         // The order configuration is replaced only if the whole cluster was reached. Otherwise the other sets keep
         // their entries.
-        let replaces =
+        let replaces_all =
             target.broker.is_none() && failures.is_empty() && cx.reach.unreached_count() == 0;
         let queues = WriteQueues::from_iter(registered.iter().filter_map(|broker| {
             let stored = stored.iter().find(|stored| stored.addr == broker.addr)?;
@@ -466,7 +476,8 @@ impl TopicUpdate<'_> {
             order: None,
             failures,
         };
-        done.change_order(cx, name, step, queues, replaces).await;
+        done.change_order(cx, name, step, queues, replaces_all)
+            .await;
         Ok(done)
     }
 }
@@ -487,11 +498,11 @@ impl TopicUpdated {
         name: &str,
         step: Option<OrderStep>,
         queues: WriteQueues<'_>,
-        replaces: bool,
+        replaces_all: bool,
     ) {
         let outcome = match step {
             None => Ok(()),
-            Some(OrderStep::Set) => set_order(cx, name, queues, replaces)
+            Some(OrderStep::Set) => set_order(cx, name, queues, replaces_all)
                 .await
                 .map(|change| self.order = Some(change))
                 .map_err(|error| format!("the order configuration is not set: {error}")),
@@ -512,17 +523,20 @@ async fn set_order(
     cx: &Context,
     name: &str,
     queues: WriteQueues<'_>,
-    replaces: bool,
+    replaces_all: bool,
 ) -> Result<OrderChange, Error> {
     let before = cx.admin.order_config(name).await?.unwrap_or_default();
     let value = with_queues(&before, queues.clone(), OtherSets::Remove);
     let merged = with_queues(&before, queues, OtherSets::Keep);
-    order_config::store(cx, name, Some(if replaces { &value } else { &merged })).await?;
-    Ok(OrderChange { value, replaces })
+    order_config::store(cx, name, Some(if replaces_all { &value } else { &merged })).await?;
+    Ok(OrderChange {
+        value,
+        replaces_all,
+    })
 }
 
 /// Checks changes of attributes, and turns a `reserve.time` such as `30d` into the hours that brokers take.
-fn with_hours(changes: &str) -> Result<String, Failure> {
+fn normalize_reserve_time(changes: &str) -> Result<String, Failure> {
     const KEY: &str = "+reserve.time";
     let parsed = attribute_changes(changes).map_err(Failure::Usage)?;
     let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
@@ -537,7 +551,7 @@ fn with_hours(changes: &str) -> Result<String, Failure> {
 }
 
 /// The `reserve.time` that these changes of attributes set.
-fn hours_in(changes: Option<&str>) -> Option<i64> {
+fn requested_reserve_hours(changes: Option<&str>) -> Option<i64> {
     attribute_changes(changes?)
         .ok()?
         .get("+reserve.time")?
@@ -551,7 +565,7 @@ fn refuse_unlimited_retention<'t>(
     changes: Option<&str>,
     mut known: impl Iterator<Item = &'t FullTopic>,
 ) -> Result<(), Failure> {
-    let Some(hours @ (-1 | 0)) = hours_in(changes) else {
+    let Some(hours @ (-1 | 0)) = requested_reserve_hours(changes) else {
         return Ok(());
     };
     if known.any(|known| reserve_hours(known) > Some(0)) {
@@ -642,7 +656,7 @@ pub(super) async fn delete_in_cluster(
             )],
         };
     }
-    // Add the clean-up that a master has reported as unfinished.
+    // A master may have deleted the topic but failed to clean up after it. Report those problems too.
     errors.extend(
         done.iter()
             .filter_map(|(addr, problem)| Some(format!("{addr}: {}", problem.as_ref()?))),

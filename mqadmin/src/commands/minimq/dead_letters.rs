@@ -11,7 +11,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::dialect;
 use crate::failure::Failure;
-use crate::operations::dead_letters::{self, Handled, Handling};
+use crate::operations::dead_letters::{self, DeadLetterAction, DeadLetterOutcome};
 use crate::options::values::within;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "deadLetterReplay -g billing --all",
         confirmation: Some("delivers dead letters to the group again"),
         run: &Run::of(async |cx, args: &HandleArgs| {
-            replay_or_discard(cx, args, Handling::Replay).await
+            replay_or_discard(cx, args, DeadLetterAction::Replay).await
         }),
     },
     CommandSpec {
@@ -46,7 +46,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "deadLetterDiscard -g billing -k order-17",
         confirmation: Some("takes dead letters off the list without delivering them"),
         run: &Run::of(async |cx, args: &HandleArgs| {
-            replay_or_discard(cx, args, Handling::Discard).await
+            replay_or_discard(cx, args, DeadLetterAction::Discard).await
         }),
     },
 ];
@@ -236,7 +236,7 @@ fn summary(shown: usize, total: i64, has_more: bool) -> String {
 pub(crate) async fn replay_or_discard(
     cx: &Context,
     args: &HandleArgs,
-    handling: Handling,
+    handling: DeadLetterAction,
 ) -> Outcome {
     let (group, selection) = (&args.group, &args.selection);
     // Require exactly one of `--all` and a selection. `is_all` means that no selecting option was given.
@@ -245,17 +245,17 @@ pub(crate) async fn replay_or_discard(
             "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
         ));
     }
-    let Handled {
+    let DeadLetterOutcome {
         count,
         remaining,
         failures,
     } = dead_letters::handle(cx, group, selection, handling).await?;
     let line = match handling {
-        Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
-        Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
+        DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
+        DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
     // Replayed messages wait if the group has no member online. The query for its connections fails in that case.
-    let is_waiting = handling == Handling::Replay
+    let is_waiting = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();
     let offline_hint = is_waiting.then(|| {

@@ -19,11 +19,11 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::{Failure, cannot};
-use crate::operations::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
+use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::operations::catalog::topics::no_active_set;
-use crate::operations::risks::{Caller, is_ignored, warn_of_group};
+use crate::operations::risks::{Caller, has_ignored_exponential_settings, warn_of_group_risks};
 use crate::operations::topic_plan::TopicPlan;
-use crate::operations::topics::{changes_text, signed_changes};
+use crate::operations::topics::{changes_text, prefixed_changes};
 use crate::output::report::Report;
 use crate::queries::placements::{TopicBySet, in_catalog, read_auto_created};
 use crate::queries::topics::{has_priorities, reserve_hours};
@@ -98,7 +98,7 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
                         .kind
                         .as_deref()
                         .is_none_or(|kind| kind == "CUSTOMIZED")
-                    && !is_ignored(policy)
+                    && !has_ignored_exponential_settings(policy)
             });
             group
         });
@@ -133,7 +133,7 @@ async fn check_risks(
         catalog,
         before,
         after: &after.collect(),
-        hours: reserve_hours(topic),
+        retention_hours: reserve_hours(topic),
     };
     plan.handle_risks(cx, Caller::Import).await
 }
@@ -162,8 +162,8 @@ async fn import_topic_via_catalog(
         None => read_auto_created(cx, catalog, &topic.topic_name).await,
     };
     check_risks(cx, Some(catalog), &before, sets, topic).await?;
-    let changes =
-        signed_changes(None, topic.extras.attributes.clone()).map(|changes| changes_text(&changes));
+    let changes = prefixed_changes(None, topic.extras.attributes.clone())
+        .map(|changes| changes_text(&changes));
     Ok(cx
         .admin
         .place_topic(&catalog.proposer, topic, changes.as_deref(), sets)
@@ -206,7 +206,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             set_count,
         );
         // In a request, an attribute to set is written as `+key`.
-        group.extras.attributes = signed_changes(None, group.extras.attributes.take());
+        group.extras.attributes = prefixed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
     // Send all topics and then all groups to each recipient. A refused entry does not stop the others.
@@ -237,7 +237,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
                 .subscription_group_table;
             let set_group = async |group: &FullGroup| {
                 cx.admin.create_full_group(addr, group).await?;
-                warn_of_group(cx, existing_groups.get(&group.group_name), group);
+                warn_of_group_risks(cx, existing_groups.get(&group.group_name), group);
                 Ok(())
             };
             let group_results = cx.map_concurrently(groups, &set_group).await;
@@ -263,7 +263,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
     // With a catalog, report the masters that have applied the changes, instead of the one that took the requests.
     if let Some(catalog) = catalog {
-        Applied {
+        ApplyOutcome {
             brokers,
             failures: error_lines,
         } = wait_until_applied(

@@ -74,7 +74,7 @@ pub(crate) struct SetQueueOffsetArgs {
 impl GroupInQueue {
     /// Reads the group's current state in the queue.
     async fn position(&self, cx: &Context) -> Result<Position<'_>, Failure> {
-        Position::of(cx, &self.group, &self.topic, &self.broker, self.queue_id).await
+        Position::read(cx, &self.group, &self.topic, &self.broker, self.queue_id).await
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChang
     });
     let effect = match position.has_members {
         // The group receives single messages (POP), so its position is kept by the broker, not by a consumer.
-        true if position.receives => "Its members follow at once.",
+        true if position.uses_pop => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",
     };

@@ -10,7 +10,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Applied, ChangedEntries};
+use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
@@ -110,7 +110,7 @@ pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) 
     attribute_changes(changes).map_err(Failure::Usage)?;
     let send = async |addr: &str| cx.admin.update_account_quota(addr, account, changes).await;
     let changed_entries = ChangedEntries::Kinds(&[Kind::AccountQuota]);
-    let Applied {
+    let ApplyOutcome {
         brokers: done,
         failures,
     } = change_setting(cx, &args.target, Needs::Master, changed_entries, send).await?;

@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
+use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::operations::shorter_time;
 use crate::options::confirmation;
 use crate::output::columns::plain_cell;
@@ -155,7 +155,7 @@ async fn alter_catalog(
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
         let subject = ChangedEntries::BrokerKey(cluster_key(key).unwrap_or(key));
-        let Applied {
+        let ApplyOutcome {
             brokers: masters,
             failures,
         } = wait_until_applied(cx, catalog, subject).await;

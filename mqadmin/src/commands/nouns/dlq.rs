@@ -5,7 +5,7 @@ use super::{Noun, Verb, WithPositionalGroup};
 use crate::commands::minimq::dead_letters::{
     DeadLetterListArgs, HandleArgs, list, replay_or_discard, show,
 };
-use crate::operations::dead_letters::Handling;
+use crate::operations::dead_letters::DeadLetterAction;
 use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -34,7 +34,7 @@ pub(super) const NOUN: Noun = Noun {
             example: "dlq replay billing --all",
             confirmation: Some("delivers dead letters to the group again"),
             run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
-                replay_or_discard(cx, &args.flat, Handling::Replay).await
+                replay_or_discard(cx, &args.flat, DeadLetterAction::Replay).await
             }),
         }),
         Verb::Command(CommandSpec {
@@ -43,7 +43,7 @@ pub(super) const NOUN: Noun = Noun {
             example: "dlq discard billing -k order-17",
             confirmation: Some("takes dead letters off the list without delivering them"),
             run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
-                replay_or_discard(cx, &args.flat, Handling::Discard).await
+                replay_or_discard(cx, &args.flat, DeadLetterAction::Discard).await
             }),
         }),
     ],

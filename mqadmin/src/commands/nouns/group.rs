@@ -17,7 +17,7 @@ use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::{Failure, FailureKind};
-use crate::operations::groups::{GroupUpdate, delete_group, retry_policy};
+use crate::operations::groups::{GroupUpdate, delete_group, parse_retry_policy};
 use crate::operations::offsets::{NewOffsets, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
@@ -234,7 +234,7 @@ async fn write_changes(
             .take_field("notifyConsumerIdsChangedEnable", boolean)?,
         consume_message_orderly: changes.take_field("consumeMessageOrderly", boolean)?,
         consume_timeout_minute: changes.take_field("consumeTimeoutMinute", within(0..=i32::MAX))?,
-        retry_policy: changes.take_field("groupRetryPolicy", retry_policy)?,
+        retry_policy: changes.take_field("groupRetryPolicy", parse_retry_policy)?,
         attributes: changes
             .attributes()?
             .map(|text| attribute_changes(&text).map_err(Failure::Usage))

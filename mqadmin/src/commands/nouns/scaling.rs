@@ -122,7 +122,7 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
     } else {
         resize::resize(&session, &args.wanted).await?
     };
-    let old_queues_failure = resized.unfinished();
+    let old_queues_failure = resized.unfinished_message();
     let result = if args.abort { "as before" } else { "resized" };
     Ok(headline(cx, "topic", topic, result)
         .section("topics", moves_table(&[resized.change]))

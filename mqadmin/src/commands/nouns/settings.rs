@@ -184,7 +184,7 @@ impl Changes {
         }
         if topic_in_catalog(cx, kind, name, target)
             .await?
-            .is_some_and(|topic| !topic.copies.is_empty())
+            .is_some_and(|topic| !topic.configs_by_set.is_empty())
         {
             return Ok(());
         }

@@ -19,7 +19,7 @@ use crate::connection::target::{Target, cluster_or_only};
 use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::risks::Caller;
-use crate::operations::topics::{TopicUpdate, delete_topic, permission};
+use crate::operations::topics::{TopicUpdate, delete_topic, parse_permission};
 use crate::options::values::{boolean, choice, within};
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
@@ -198,11 +198,11 @@ async fn apply_changes(
     update.read_queues = changes.take_field("readQueueNums", within(0..=MAX_QUEUES))?;
     update.write_queues = changes.take_field("writeQueueNums", within(0..=MAX_QUEUES))?;
     update.perm = changes.take_field("perm", |text| {
-        permission(text).or_else(|_| choice(text, dialect::PERMISSIONS))
+        parse_permission(text).or_else(|_| choice(text, dialect::PERMISSIONS))
     })?;
     update.order = changes.take_field("order", boolean)?;
     let update = TopicUpdate {
-        caller: Caller::Verb,
+        caller: Caller::NounVerb,
         attributes: changes.attributes()?,
         patch: true,
         removes_order_config: true,

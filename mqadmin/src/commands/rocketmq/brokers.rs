@@ -20,7 +20,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
-use crate::operations::order::warn_of_write_permission;
+use crate::operations::order::warn_if_permission_moves_keys;
 use crate::operations::shorter_time;
 use crate::options::values::{refuse_without, rounds, seconds};
 use crate::output::columns::{Cell, Column, formatted_cell, plain_cell};
@@ -345,7 +345,7 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
     if key == "brokerPermission"
         && let Ok(permission) = value.parse()
     {
-        warn_of_write_permission(cx, &brokers, minimq_protocol::perm::is_writable(permission))
+        warn_if_permission_moves_keys(cx, &brokers, minimq_protocol::perm::is_writable(permission))
             .await;
     }
     let is_retention_time = RETENTION_KEYS.contains(&key.as_str());
@@ -438,7 +438,7 @@ async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure>
 async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
     let broker = &resolve_set_name(cx, &args.broker).await?;
     if let Ok(addr) = cx.broker_addr(broker).await {
-        warn_of_write_permission(cx, &[addr], add).await;
+        warn_if_permission_moves_keys(cx, &[addr], add).await;
     }
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();

@@ -17,7 +17,7 @@ use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::connection::reachability::Needs;
-use crate::operations::catalog::applied::{Applied, ChangedEntries};
+use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::output::report::Report;
 use crate::output::text;
@@ -85,7 +85,7 @@ pub(crate) async fn set_mode_at(
         Mode::Pull => ("PULL", None),
     };
     let send = async |addr: &str| cx.admin.set_consume_mode(addr, group, topic, share).await;
-    let Applied {
+    let ApplyOutcome {
         brokers: changed_brokers,
         failures,
     } = change_setting(

@@ -104,7 +104,7 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
     Ok(
         Report::new(json!({ "group": args.group, "brokers": outcome.brokers }))
             .lines(lines)
-            .lines(outcome.last.as_ref().map(describe))
+            .lines(outcome.last_sent.as_ref().map(describe))
             .with_failures(outcome.failures),
     )
 }

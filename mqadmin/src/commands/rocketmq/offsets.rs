@@ -13,7 +13,7 @@ use crate::commands::minimq::queue_offset::offset_change_report;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::operations::offsets::{NewOffsets, Reset, ResetDone};
+use crate::operations::offsets::{NewOffsets, Reset, ResetOutcome};
 use crate::operations::one_queue::Position;
 use crate::options::times::{self, Moment};
 use crate::options::values::{check_range, integer, refuse_without};
@@ -142,7 +142,7 @@ async fn reset_queue(
     broker: &str,
     queue_id: i32,
 ) -> Outcome {
-    let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
+    let position = Position::read(cx, &args.group, &args.topic, broker, queue_id).await?;
     let requested = match (args.offset, args.timestamp.ms) {
         (Some(offset), _) => {
             check_range(offset, &position.bounds).map_err(|wrong| wrong.for_option("--offset"))?
@@ -173,7 +173,7 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
 }
 
 /// The table of new offsets. As in RocketMQ, its columns depend on whether the group had members online.
-pub(crate) fn report(heading: Option<String>, done: ResetDone) -> Report {
+pub(crate) fn report(heading: Option<String>, done: ResetOutcome) -> Report {
     let report = Report::default()
         .lines(heading)
         .with_failures(done.failures);

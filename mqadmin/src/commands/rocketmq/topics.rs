@@ -15,7 +15,9 @@ use crate::commands::shared::topic_stats::list_topics;
 use crate::connection::target::{SetFilter, Target};
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::order_config::check_queues;
-use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic, permission};
+use crate::operations::topics::{
+    OrderChange, TopicDeleted, TopicUpdate, delete_topic, parse_permission,
+};
 use crate::options::values::{refuse_without, variant};
 
 use crate::connection::context::Context;
@@ -116,7 +118,7 @@ struct UpdateTopicPermArgs {
     #[arg(short, long)]
     topic: String,
     /// 2 write, 4 read, 6 both
-    #[arg(short, long, value_parser = permission)]
+    #[arg(short, long, value_parser = parse_permission)]
     perm: i32,
 }
 
@@ -198,10 +200,15 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
     };
     let done = update.run(cx, &args.target).await?;
     let broker_addrs = Vec::from_iter(done.stored.iter().map(|stored| &stored.addr));
-    let order_conf_line = done.order.map(|OrderChange { value, replaces }| {
-        let scope = if replaces { "cluster" } else { "broker" };
-        format!("set {scope} orderConf. isOrder=true, orderConf=[{value}]")
-    });
+    let order_conf_line = done.order.map(
+        |OrderChange {
+             value,
+             replaces_all,
+         }| {
+            let scope = if replaces_all { "cluster" } else { "broker" };
+            format!("set {scope} orderConf. isOrder=true, orderConf=[{value}]")
+        },
+    );
     let config_line = done
         .stored
         .last()
@@ -310,11 +317,16 @@ async fn update_permission_in_catalog(
         ..TopicUpdate::default()
     };
     let done = update.run(cx, &args.target).await?;
-    let changed = Vec::from_iter(catalog_topic.copies.iter().filter_map(|(set, topic)| {
-        let addr = catalog_topic.master_of(set)?;
-        let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
-        is_stored.then_some((addr.as_str(), topic.perm))
-    }));
+    let changed = Vec::from_iter(
+        catalog_topic
+            .configs_by_set
+            .iter()
+            .filter_map(|(set, topic)| {
+                let addr = catalog_topic.master_of(set)?;
+                let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
+                is_stored.then_some((addr.as_str(), topic.perm))
+            }),
+    );
     Ok(permission_report(args, &changed).with_failures(done.failures))
 }
 

@@ -15,7 +15,7 @@ use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::failure::cause::is_denied;
-use crate::operations::catalog::applied::{Applied, ChangedEntries};
+use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::options::values::List;
 use crate::output::columns::plain_cell;
@@ -152,7 +152,7 @@ pub(crate) async fn change_everywhere(
     operation: &str,
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
-    let Applied {
+    let ApplyOutcome {
         brokers: addrs,
         failures,
     } = change_setting(

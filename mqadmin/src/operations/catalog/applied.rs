@@ -21,11 +21,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a slave that lacks the change is checked for a disk failure, which would make waiting useless.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The catalog entries that a change affects. Other entries may be pending at a broker for unrelated reasons.
+/// The catalog entries that a change affects. A broker's failure to apply any other entry is not reported.
 #[derive(Clone, Copy)]
 pub(crate) enum ChangedEntries<'n> {
     Topic(&'n str),
     Group(&'n str),
+    /// A broker configuration key.
     BrokerKey(&'n str),
     Kinds(&'n [Kind]),
 }
@@ -43,7 +44,7 @@ impl ChangedEntries<'_> {
 }
 
 #[derive(Default)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyOutcome {
     /// The addresses of the brokers that have the change. With a catalog, only masters are listed.
     pub(crate) brokers: Vec<String>,
     /// A message for each set that serves clients without the change, or could not be checked.
@@ -66,8 +67,8 @@ pub(crate) async fn wait_until_applied(
     cx: &Context,
     catalog: &CatalogView,
     changed: ChangedEntries<'_>,
-) -> Applied {
-    let mut applied = Applied::default();
+) -> ApplyOutcome {
+    let mut applied = ApplyOutcome::default();
     // Sets that are down get the change from the catalog, so the command need not report them as unreached.
     cx.reach.forget(catalog.sets.keys());
     let target_revision = match cx.admin.catalog_standing(&catalog.proposer).await {
@@ -89,14 +90,14 @@ pub(crate) async fn wait_until_applied(
             return applied;
         }
     };
-    let wait = Wait {
+    let wait = RevisionWaiter {
         cx,
         target_revision,
         changed,
         deadline: Instant::now() + cx.common.timeout.unwrap_or(APPLY_TIMEOUT),
     };
     let sets = catalog.sets.iter().filter(|(_, set)| !set.is_retired());
-    let outcomes = join_all(sets.clone().map(|(name, set)| wait.for_set(name, set))).await;
+    let outcomes = join_all(sets.clone().map(|(name, set)| wait.wait_for_set(name, set))).await;
     for ((name, set), not_applied) in sets.zip(outcomes) {
         match not_applied {
             None => applied.brokers.extend(set.master().cloned()),
@@ -114,17 +115,17 @@ pub(crate) async fn wait_until_applied(
     applied
 }
 
-struct Wait<'w> {
+struct RevisionWaiter<'w> {
     cx: &'w Context,
     target_revision: Option<i64>,
     changed: ChangedEntries<'w>,
     deadline: Instant,
 }
 
-impl Wait<'_> {
+impl RevisionWaiter<'_> {
     /// Waits for the master and then the slaves. `None` if the master has the change; a lagging slave causes only a
     /// warning.
-    async fn for_set(&self, name: &str, set: &SetView) -> Option<NotApplied> {
+    async fn wait_for_set(&self, name: &str, set: &SetView) -> Option<NotApplied> {
         let Some(master) = set.master() else {
             return Some(match set.brokers.is_empty() {
                 true => NotApplied::Unavailable("none of its brokers is registered".to_owned()),
@@ -133,11 +134,11 @@ impl Wait<'_> {
                 ),
             });
         };
-        if let Some(not_applied) = self.for_broker(master).await {
+        if let Some(not_applied) = self.wait_for_broker(master).await {
             return Some(not_applied);
         }
         for slave in set.brokers.values().filter(|addr| *addr != master) {
-            if let Some(NotApplied::Behind(reason)) = self.for_broker(slave).await {
+            if let Some(NotApplied::Behind(reason)) = self.wait_for_broker(slave).await {
                 self.cx.reach.warn(format!(
                     "the slave {slave} of {name} lacks the change so far: {reason}"
                 ));
@@ -147,7 +148,7 @@ impl Wait<'_> {
     }
 
     /// Polls a broker until the deadline. `None` once it has applied the change.
-    async fn for_broker(&self, addr: &str) -> Option<NotApplied> {
+    async fn wait_for_broker(&self, addr: &str) -> Option<NotApplied> {
         let mut disk_checked = Instant::now();
         loop {
             let report = match self.cx.admin.catalog_standing(addr).await {
@@ -160,14 +161,14 @@ impl Wait<'_> {
                     )));
                 }
             };
-            let follows = matches!(
+            let follows_catalog = matches!(
                 report.standing,
                 CatalogMembership::Member | CatalogMembership::CatchingUp
             );
-            if follows && revision(&report) >= self.target_revision {
-                return self.pending(&report);
+            if follows_catalog && revision(&report) >= self.target_revision {
+                return self.find_unapplied_entry(&report);
             }
-            if !follows || Instant::now() >= self.deadline {
+            if !follows_catalog || Instant::now() >= self.deadline {
                 let reason = report
                     .trouble
                     .unwrap_or_else(|| "`mqadmin cluster status` shows its progress".to_owned());
@@ -188,9 +189,9 @@ impl Wait<'_> {
         }
     }
 
-    /// Checks a broker that has reached the target revision for a changed entry that it reports as pending, which means
-    /// received but not fully applied.
-    fn pending(&self, report: &MembershipReport) -> Option<NotApplied> {
+    /// A broker at the target revision has received all entries, but may have failed to apply some, which it lists as
+    /// `pending`. Returns `Behind` if one of those belongs to this change.
+    fn find_unapplied_entry(&self, report: &MembershipReport) -> Option<NotApplied> {
         let (key, reason) = report
             .pending
             .iter()

@@ -1,6 +1,9 @@
 //! `cluster init`: creates a cluster's catalog, the cluster-wide store of settings at the name servers. The first
-//! catalog is merged from the settings of all broker sets (each a master and its slaves). The same operation rebuilds a
-//! lost catalog from the sets' copies, or finishes an interrupted run.
+//! catalog is merged from the settings of all broker sets (each a master and its slaves). Each set then joins, or
+//! is *admitted*: from then on it applies the catalog's changes and keeps a copy of the catalog.
+//!
+//! The same operation rebuilds a lost catalog from those copies, or finishes an interrupted run. A catalog's version
+//! consists of a random id, which changes with each rebuild, and an increasing revision.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,7 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::join::{Candidate, unchecked_broker_warning, values_of};
-use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
+use super::merge::{CATALOG, Difference, Merge, Source, SourceValue, Values};
 use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 use crate::queries::catalog::{client, read_if_any, set_statuses};
@@ -30,15 +33,18 @@ pub(crate) struct Init<'i> {
 
 /// Where the catalog's entries came from.
 pub(crate) enum Origin {
+    /// Merged from the local settings of the sets.
     Merged,
     /// Rebuilt from the named source: a set's copy, or what remained at the name servers.
     Rebuilt(String),
+    /// An intact catalog existed already.
     Existing,
 }
 
 pub(crate) struct Initialized {
     pub(crate) origin: Origin,
     pub(crate) version: Version,
+    /// The settings on which the sets, or a set and the catalog, disagreed.
     pub(crate) differences: Vec<Difference>,
     /// The sets that have joined in this run.
     pub(crate) joined: Vec<String>,
@@ -63,7 +69,7 @@ impl Init<'_> {
         self.check_names(&snapshot)?;
         if let Some(catalog) = snapshot.intact_catalog() {
             return Ok(self
-                .finish(cx, &snapshot.sets, catalog.version.clone())
+                .admit_remaining_sets(cx, &snapshot.sets, catalog.version.clone())
                 .await);
         }
         // Build the entries: from a set's copy of a lost catalog if there is one, else from the sets' local settings.
@@ -103,7 +109,7 @@ impl Init<'_> {
             _ => set.admit(cx, &set.settings.own, &result.version).await,
         });
         for (set, outcome) in snapshot.sets.iter().zip(admitted.await) {
-            result.record(set.name(), outcome);
+            result.record_join(set.name(), outcome);
         }
         // Report the entries that a joined set could not fully apply.
         for set in set_statuses(cx, self.cluster)
@@ -157,15 +163,15 @@ impl Init<'_> {
 
     /// Fails if `--prefer` or `--without` names an unknown set.
     fn check_names(&self, snapshot: &InitSnapshot) -> Result<(), Failure> {
-        let read = Vec::from_iter(snapshot.sets.iter().map(Candidate::name));
+        let read_sets = Vec::from_iter(snapshot.sets.iter().map(Candidate::name));
         if let Some(name) = self
             .prefer
             .iter()
-            .find(|name| *name != CATALOG && !read.contains(&name.as_str()))
+            .find(|name| *name != CATALOG && !read_sets.contains(&name.as_str()))
         {
             return Err(Failure::Usage(format!(
                 "--prefer {name} names no set that was read: choose among {}",
-                read.join(", ")
+                read_sets.join(", ")
             )));
         }
         let is_known = |name: &str| {
@@ -183,7 +189,8 @@ impl Init<'_> {
         }
     }
 
-    /// Fails if a set could not be read, unless it is retired or left out: it may have the newest settings.
+    /// Fails if a set could not be read, because it may have the newest settings. Sets that are retired (removed from
+    /// the cluster) or named in `--without` are exempt.
     fn refuse_absent_sets(&self, snapshot: &InitSnapshot, values: &Values) -> Result<(), Failure> {
         let mut absent = BTreeSet::from_iter(snapshot.known_sets());
         for (key, value) in values {
@@ -250,7 +257,12 @@ impl Init<'_> {
 
     /// Finishes an interrupted run by admitting the sets that have been running since before the catalog was created.
     /// Other sets must join explicitly, because their stores may come from a backup.
-    async fn finish(&self, cx: &Context, sets: &[Candidate], version: Version) -> Initialized {
+    async fn admit_remaining_sets(
+        &self,
+        cx: &Context,
+        sets: &[Candidate],
+        version: Version,
+    ) -> Initialized {
         let mut result = Initialized {
             origin: Origin::Existing,
             version,
@@ -271,14 +283,14 @@ impl Init<'_> {
                 result.version = joined.version;
                 result.differences.extend(joined.differences);
             });
-            result.record(set.name(), outcome);
+            result.record_join(set.name(), outcome);
         }
         result
     }
 }
 
 impl Initialized {
-    fn record(&mut self, set: &str, outcome: Result<(), Failure>) {
+    fn record_join(&mut self, set: &str, outcome: Result<(), Failure>) {
         match outcome {
             Ok(()) => self.joined.push(set.to_owned()),
             Err(failure) => self.failures.push(format!(
@@ -315,19 +327,20 @@ impl InitSnapshot {
         let catalog = self.catalog.as_ref()?;
         let version = &catalog.version;
         let is_followed = self.sets.iter().any(|set| set.has_copy_of(version));
-        let is_outdated = match self.newest_copy() {
+        let must_be_replaced = match self.newest_copy() {
             // Sets follow this catalog: it is outdated if one has changes that the name servers have lost.
             Some(_) if is_followed => self.sets.iter().any(|set| set.is_ahead_of(version)),
             // The sets have only copies of another catalog: the higher revision wins.
             Some(newest) => revision_of(newest.applied_version()) > version.revision,
-            // No set has a copy. Start over if a first run was killed before any set had joined, because the sets'
+            // No set has a copy, so none has joined. If the catalog is unchanged since its creation and all sets still
+            // serve clients, a first run was killed right after publishing it. Start over, because the sets' local
             // settings may have changed since.
             None => {
                 version.revision == FIRST_REVISION
                     && self.sets.iter().all(|set| set.settings.report.serves)
             }
         };
-        (!is_outdated).then_some(catalog)
+        (!must_be_replaced).then_some(catalog)
     }
 
     /// A version with a new random id. Revisions keep increasing across rebuilds, so that the highest is the newest
@@ -337,16 +350,16 @@ impl InitSnapshot {
         SystemRandom::new()
             .fill(&mut id)
             .map_err(|_| Failure::Refused("the system gives no random numbers".to_owned()))?;
-        let of_sets = self
+        let set_versions = self
             .sets
             .iter()
             .flat_map(|set| [set.applied_version(), set.settings.users_version.as_ref()])
             .flatten();
-        let highest = of_sets.map(|version| version.revision).max();
-        let of_name_servers = revision_of(self.catalog.as_ref().map(|catalog| &catalog.version));
+        let highest = set_versions.map(|version| version.revision).max();
+        let catalog_revision = revision_of(self.catalog.as_ref().map(|catalog| &catalog.version));
         Ok(Version::new(
             format!("{:016x}", u64::from_be_bytes(id)),
-            highest.map_or(FIRST_REVISION, |highest| highest.max(of_name_servers) + 1),
+            highest.map_or(FIRST_REVISION, |highest| highest.max(catalog_revision) + 1),
         ))
     }
 
@@ -361,8 +374,9 @@ impl InitSnapshot {
             }
             _ => (newest.name(), values_of(&newest.settings.copy)),
         };
-        // Drop the tombstones of deleted topics (`Mark`, `DroppedMarks`): after a rebuild, nobody can tell which
-        // messages they applied to. Users are chosen separately, because a set's copy has none.
+        // Drop the tombstones of deleted topics (the kinds `Mark` and `DroppedMarks`): after a rebuild, nobody can tell
+        // which messages they applied to. Drop the users too. A set keeps its users outside its copy of the catalog,
+        // with their own version, so their newest source is chosen separately.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),
@@ -376,7 +390,7 @@ impl InitSnapshot {
         };
         for set in &self.sets {
             match set.applied_version() {
-                Some(_) => record_outdated(&mut merge, set),
+                Some(_) => record_differences_from_copy(&mut merge, set),
                 None => merge.add(set.source(), prefer)?,
             }
         }
@@ -392,9 +406,9 @@ impl InitSnapshot {
         let newest = with_users
             .max_by_key(|set| revision_of(set.settings.users_version.as_ref()))
             .map(|set| &set.settings);
-        let of_set = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
+        let set_revision = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
         let mut values = match &self.catalog {
-            Some(remaining) if CatalogUsers::last_change(remaining) > Some(of_set) => {
+            Some(remaining) if CatalogUsers::last_change(remaining) > Some(set_revision) => {
                 values_of(remaining.entries.values())
             }
             _ => newest
@@ -416,7 +430,7 @@ fn revision_of(version: Option<&Version>) -> i64 {
 }
 
 /// Records where the settings that a set has from an older copy of the catalog differ from the rebuilt one.
-fn record_outdated(merge: &mut Merge, set: &Candidate) {
+fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
     let entries = merge.values.clone();
     let catalog = Source {
         name: CATALOG,
@@ -430,7 +444,7 @@ fn record_outdated(merge: &mut Merge, set: &Candidate) {
         .filter(|key| is_user(key));
     let copied = set.settings.copy.iter().map(|entry| &entry.key);
     for key in BTreeSet::from_iter(copied.chain(users)) {
-        let Some(local) = Variant::at(set.source(), key) else {
+        let Some(local) = SourceValue::at(set.source(), key) else {
             if is_user(key) {
                 merge.record_difference(
                     key,
@@ -442,10 +456,11 @@ fn record_outdated(merge: &mut Merge, set: &Candidate) {
         };
         // `Some(None)`: both have the same value. `Some(Some(_))`: they differ. `None`: the rebuilt catalog lacks the
         // key.
-        match Variant::at(catalog, key).map(|shared| shared.compare(&local)) {
+        match SourceValue::at(catalog, key).map(|shared| shared.describe_difference(&local)) {
             Some(None) => {}
             Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),
             None => {
+                // A "placed" topic is any but a system, retry or dead-letter topic.
                 let outcome = if local.is_placed_topic() {
                     "the set keeps its messages"
                 } else {

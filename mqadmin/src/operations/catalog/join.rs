@@ -1,5 +1,6 @@
 //! `cluster join`: merges the local settings of a broker set (a master and its slaves) into the catalog, the
-//! cluster-wide store of settings, and then makes the set follow the catalog.
+//! cluster-wide store of settings. Then it *admits* the set, which makes it a *member*: one that applies the catalog's
+//! changes. A broker's "standing" is its state of membership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_protocol::refusal::RefusalKind;
 
 use super::merge::{
-    CATALOG, Difference, Merge, Source, Values, Variant, decode_topic, merge_topic,
+    CATALOG, Difference, Merge, Source, SourceValue, Values, decode_topic, merge_topic,
 };
 use super::{MAX_ATTEMPTS, edit_catalog};
 use crate::connection::context::{BrokerAddress, Context};
@@ -117,11 +118,14 @@ impl Candidate {
         self.has_copy_of(catalog) && self.settings.report.standing == CatalogMembership::Lost
     }
 
-    /// Merges the set's settings into the catalog, and admits the set. For a set that is a member already, this only
-    /// skips its pending topic deletions, which it has held back because it has later messages.
+    /// Merges the set's settings into the catalog, and admits the set.
+    ///
+    /// A member holds back a topic's deletion if it has messages from after that deletion. Joining a set that is
+    /// already a member merges nothing, and only makes it skip those deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
-        // If the set uses access control, first check with a read of no keys that the name servers do too.
+        // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
+        // empty read with `needs_access_control` fails if they do not.
         if self.settings.report.checks_access {
             let mut empty_read = Read::default();
             empty_read.keys = Some(BTreeSet::new());
@@ -195,8 +199,8 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Notifies the master that this version of the catalog includes its settings. The master refuses if its settings
-    /// no longer equal `local`.
+    /// Asks the set's master to become a member, at the catalog `version` into which its settings `local` were merged.
+    /// The master refuses with a conflict if its settings have changed since.
     pub(super) async fn admit(
         &self,
         cx: &Context,
@@ -225,7 +229,8 @@ impl Candidate {
     }
 
     /// Like [`admit`](Self::admit), for a cluster's first catalog. A set accepts local changes until it learns of the
-    /// catalog, so on a conflict these are copied into the catalog and the admission is retried.
+    /// catalog, and such a change makes the admission fail. The changes are then copied into the catalog, and the
+    /// admission is retried.
     pub(super) async fn admit_with_late_changes(
         &self,
         cx: &Context,
@@ -238,23 +243,23 @@ impl Candidate {
                 Err(Failure::Catalog(refusal)) if refusal.reason == Reason::Conflict => {}
                 outcome => return outcome,
             }
-            let now = cx.admin.settings_of_set(&self.master.addr).await?.own;
+            let current_settings = cx.admin.settings_of_set(&self.master.addr).await?.own;
             let set = Source {
                 name: self.name(),
-                values: &now,
+                values: &current_settings,
             };
             version = edit_catalog(cx, &self.master.cluster, |content, edits| {
-                carry_over(&local, set, content, edits)
+                add_late_changes(&local, set, content, edits)
             })
             .await?;
-            local = now;
+            local = current_settings;
         }
         Err(Failure::Refused("its settings keep changing".to_owned()))
     }
 }
 
 /// Adds to `edits` the changes of the set's settings since `before`.
-fn carry_over(
+fn add_late_changes(
     before: &Values,
     set: Source<'_>,
     content: &Content,
@@ -264,7 +269,8 @@ fn carry_over(
         let (old, new) = (before.get(key), set.values.get(key));
         // Skip unchanged settings, and new groups with default settings, which brokers create automatically.
         if old == new
-            || old.is_none() && Variant::at(set, key).is_some_and(|group| group.is_default_group())
+            || old.is_none()
+                && SourceValue::at(set, key).is_some_and(|group| group.is_default_group())
         {
             continue;
         }
@@ -276,8 +282,8 @@ fn carry_over(
             match new.map(|new| decode_topic(key, new)).transpose()? {
                 Some(local) => {
                     // A topic that is new at this set and has no attributes must not clear the entry's attributes.
-                    let is_first_use = old.is_none() && local.attributes.is_empty();
-                    merge_topic(&mut topic, local, set.name, !is_first_use);
+                    let keeps_entry_attributes = old.is_none() && local.attributes.is_empty();
+                    merge_topic(&mut topic, local, set.name, !keeps_entry_attributes);
                 }
                 None => drop(topic.sets.remove(set.name)),
             }
@@ -285,7 +291,8 @@ fn carry_over(
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
         }
         if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
-            // Sets detect the deletion of a user by this counter. It is a single entry, whose name is empty.
+            // A user was deleted. Sets detect that by a counter of deletions, which is the catalog's only entry of its
+            // kind and so has an empty name.
             let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
             deletions.count += 1;
             edits.set("", &deletions);

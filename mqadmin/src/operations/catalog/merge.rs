@@ -1,6 +1,9 @@
 //! Merges the local settings of broker sets (each a master and its slaves) into the entries of the catalog, the
-//! cluster-wide store of settings, and lists where they differ. The user resolves conflicts with `--prefer`. A topic's
-//! placement is its queue counts and permission at one set.
+//! cluster-wide store of settings, and lists where they differ. The user resolves conflicts with `--prefer`.
+//!
+//! Each key has a `Kind`, such as a topic, a group, an `Attachment` (a message filter applied to a group) or a
+//! `BrokerKey` (a broker setting for the whole cluster). A topic's entry has a *placement* for each set that hosts it:
+//! its queue counts and permission there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,6 +31,7 @@ pub(super) struct Source<'s> {
     pub(super) values: &'s Values,
 }
 
+/// A setting on which the sources disagree, and how that is resolved.
 #[derive(Serialize)]
 pub(crate) struct Difference {
     pub(crate) key: String,
@@ -48,6 +52,7 @@ impl fmt::Display for Difference {
     }
 }
 
+/// The merged entries, and the differences found on the way.
 #[derive(Default)]
 pub(super) struct Merge {
     pub(super) values: Values,
@@ -60,12 +65,13 @@ impl Merge {
     pub(super) fn of_sets(sets: &[Source<'_>], prefer: &[String]) -> Result<Self, Failure> {
         let mut merge = Self::default();
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
-            let mut holders = Vec::from_iter(sets.iter().filter_map(|set| Variant::at(*set, key)));
+            let mut variants =
+                Vec::from_iter(sets.iter().filter_map(|set| SourceValue::at(*set, key)));
             // A group that an operator has configured at one set overrides the automatic default ones at others.
-            if holders.iter().any(|holder| !holder.is_default_group()) {
-                holders.retain(|holder| !holder.is_default_group());
+            if variants.iter().any(|variant| !variant.is_default_group()) {
+                variants.retain(|variant| !variant.is_default_group());
             }
-            let Some(winner) = merge.choose(&holders, prefer) else {
+            let Some(winner) = merge.choose(&variants, prefer) else {
                 continue;
             };
             let mut value = winner.value.clone();
@@ -73,14 +79,14 @@ impl Merge {
                 // Take the winner's attributes, but the placements of all sets. `left` lists the sets whose placement
                 // was removed.
                 let mut topic = winner.topic()?;
-                for holder in &holders {
-                    let local = holder.topic()?;
+                for variant in &variants {
+                    let local = variant.topic()?;
                     topic.sets.extend(local.sets.0);
                     topic.left.extend(local.left);
                 }
                 value = topic.encode();
-            } else if holders.len() < sets.len() && !winner.is_default_group() {
-                let names = Vec::from_iter(holders.iter().map(|holder| holder.source));
+            } else if variants.len() < sets.len() && !winner.is_default_group() {
+                let names = Vec::from_iter(variants.iter().map(|variant| variant.source));
                 merge.record_difference(
                     key,
                     format!("only at {}", names.join(", ")),
@@ -92,7 +98,8 @@ impl Merge {
         Ok(merge)
     }
 
-    /// Merges one more set into the entries. The set's store may come from an old backup, so its users are never added.
+    /// Merges one more set into the entries. Its users are never added: its store may come from an old backup, and
+    /// would bring deleted users back.
     pub(super) fn add(&mut self, set: Source<'_>, prefer: &[String]) -> Result<(), Failure> {
         let before = self.values.clone();
         let catalog = Source {
@@ -100,14 +107,14 @@ impl Merge {
             values: &before,
         };
         for key in BTreeSet::from_iter(before.keys().chain(set.values.keys())) {
-            match (Variant::at(catalog, key), Variant::at(set, key)) {
+            match (SourceValue::at(catalog, key), SourceValue::at(set, key)) {
                 (Some(shared), Some(local)) if local.kind() == Some(Kind::User) => {
-                    if let Some(detail) = shared.compare(&local) {
+                    if let Some(detail) = shared.describe_difference(&local) {
                         self.record_difference(key, detail, Some("the catalog's users stay"));
                     }
                 }
-                (Some(shared), Some(local)) => self.add_to_entry(shared, local, prefer)?,
-                (None, Some(local)) => self.add_entry(local, prefer),
+                (Some(shared), Some(local)) => self.merge_existing(shared, local, prefer)?,
+                (None, Some(local)) => self.merge_local_only(local, prefer),
                 (Some(shared), None) if shared.affects(set.name)? => self.record_difference(
                     key,
                     format!("not at {}", set.name),
@@ -120,7 +127,7 @@ impl Merge {
     }
 
     /// Handles a setting that the set has and the catalog lacks. An outcome of `None` is a conflict.
-    fn add_entry(&mut self, local: Variant<'_>, prefer: &[String]) {
+    fn merge_local_only(&mut self, local: SourceValue<'_>, prefer: &[String]) {
         // A group with default settings gets an entry only when an operator changes it.
         if local.is_default_group() {
             return;
@@ -130,8 +137,8 @@ impl Merge {
             .find(|name| [CATALOG, local.source].contains(&name.as_str()));
         let outcome = match (local.kind(), preferred) {
             (Some(Kind::User), _) => Some("left out: create it again if it is needed"),
-            // The user must decide: re-adding a filter that was detached would drop messages at all sets, and so could
-            // a broker key that was unset.
+            // The catalog may lack this entry because an operator has removed it. Bringing back a filter or a broker
+            // setting could drop messages at all sets, so the user must decide.
             (Some(Kind::Attachment | Kind::BrokerKey), None) => None,
             (Some(Kind::Attachment | Kind::BrokerKey), Some(name)) if name == CATALOG => {
                 Some("left out")
@@ -146,14 +153,14 @@ impl Merge {
     }
 
     /// Handles a setting that both the catalog (`shared`) and the set (`local`) have.
-    fn add_to_entry(
+    fn merge_existing(
         &mut self,
-        shared: Variant<'_>,
-        local: Variant<'_>,
+        shared: SourceValue<'_>,
+        local: SourceValue<'_>,
         prefer: &[String],
     ) -> Result<(), Failure> {
         if local.is_default_group() {
-            if let Some(detail) = shared.compare(&local) {
+            if let Some(detail) = shared.describe_difference(&local) {
                 self.record_difference(local.key, detail, Some("taken from catalog"));
             }
             return Ok(());
@@ -161,7 +168,7 @@ impl Merge {
         let mut variants = [shared, local];
         // If the catalog already has a placement for this set, a different local one is a conflict too.
         if local.is_placed_topic() && shared.topic()?.sets.contains_key(local.source) {
-            variants = variants.map(|variant| Variant {
+            variants = variants.map(|variant| SourceValue {
                 compared_set: Some(local.source),
                 ..variant
             });
@@ -187,9 +194,17 @@ impl Merge {
 
     /// The first variant if all are equal, and otherwise the preferred one. `None` for a conflict that `prefer` does
     /// not resolve.
-    fn choose<'v>(&mut self, variants: &[Variant<'v>], prefer: &[String]) -> Option<Variant<'v>> {
+    fn choose<'v>(
+        &mut self,
+        variants: &[SourceValue<'v>],
+        prefer: &[String],
+    ) -> Option<SourceValue<'v>> {
         let (first, others) = variants.split_first()?;
-        let details = Vec::from_iter(others.iter().filter_map(|other| first.compare(other)));
+        let details = Vec::from_iter(
+            others
+                .iter()
+                .filter_map(|other| first.describe_difference(other)),
+        );
         if details.is_empty() {
             return Some(*first);
         }
@@ -253,7 +268,7 @@ pub(super) fn decode_topic(key: &str, value: &Opaque) -> Result<TopicEntry, Fail
 
 /// The value that one source has for a key.
 #[derive(Clone, Copy)]
-pub(super) struct Variant<'v> {
+pub(super) struct SourceValue<'v> {
     source: &'v str,
     key: &'v str,
     value: &'v Opaque,
@@ -261,7 +276,7 @@ pub(super) struct Variant<'v> {
     compared_set: Option<&'v str>,
 }
 
-impl<'v> Variant<'v> {
+impl<'v> SourceValue<'v> {
     pub(super) fn at(source: Source<'v>, key: &'v str) -> Option<Self> {
         Some(Self {
             source: source.name,
@@ -302,8 +317,8 @@ impl<'v> Variant<'v> {
         })
     }
 
-    /// How the two differ, if they do.
-    pub(super) fn compare(&self, other: &Self) -> Option<String> {
+    /// Describes how the two values differ. `None` if they are equivalent.
+    pub(super) fn describe_difference(&self, other: &Self) -> Option<String> {
         if self.value == other.value {
             return None;
         }
@@ -328,7 +343,7 @@ impl<'v> Variant<'v> {
         Some(Vec::from_iter(parts).join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// The value as a flat map for `compare`, without bookkeeping fields.
+    /// The value as a flat map for `describe_difference`, without bookkeeping fields.
     fn comparable_settings(&self) -> Settings {
         let mut settings: Settings = serde_json::from_str(&self.value.0).unwrap_or_default();
         if let Some(Value::Object(attributes)) = settings.remove("attributes") {

@@ -15,7 +15,7 @@ use minimq_client::Error;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Reason, Version};
 
-use self::applied::{Applied, ChangedEntries, wait_until_applied};
+use self::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
@@ -31,14 +31,14 @@ pub(crate) async fn change_setting(
     needs: Needs,
     changed: ChangedEntries<'_>,
     send: impl AsyncFn(&str) -> Result<(), Error>,
-) -> Result<Applied, Failure> {
+) -> Result<ApplyOutcome, Failure> {
     if let Some(catalog) = target.catalog(cx).await? {
         send(&catalog.proposer).await?;
         return Ok(wait_until_applied(cx, &catalog, changed).await);
     }
     let brokers = target.addrs(cx, needs).await?;
     let (done, failures) = cx.fan_out(&brokers, |addr| send(addr)).await?;
-    Ok(Applied {
+    Ok(ApplyOutcome {
         brokers: done.into_iter().map(|(addr, ())| addr.to_owned()).collect(),
         failures,
     })

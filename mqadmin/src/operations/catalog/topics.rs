@@ -1,6 +1,6 @@
 //! Creates, changes and deletes topics in a cluster with a catalog (the cluster-wide store of settings). A request to
-//! one master changes the catalog, and so also covers broker sets that are down. A placement is a topic's queue counts
-//! and permission at one set.
+//! one master, the *proposer*, changes the catalog, and so also covers broker sets (each a master and its slaves) that
+//! are down. A *placement* is a topic's queue counts and permission at one set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullTopic, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 
-use super::applied::{Applied, ChangedEntries, wait_until_applied};
+use super::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
@@ -24,21 +24,23 @@ const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The planned topic configuration, by set name.
 pub(crate) type PlannedConfigs = BTreeMap<String, TopicConfig>;
 
-/// A topic before a change.
+/// A topic's current state across the cluster, read in order to plan a change.
 pub(crate) struct PlacedTopic {
     pub(crate) catalog: CatalogView,
     /// The topic's configuration at each set that has it.
-    pub(crate) copies: TopicBySet,
+    pub(crate) configs_by_set: TopicBySet,
     /// Whether the catalog has an entry for the topic. An auto-created topic has none.
     has_entry: bool,
     /// The access error that prevented reading the catalog's entry. An account may be allowed to create a topic but not
     /// to read it.
     pub(crate) denial: Option<Error>,
+    /// The brokers or the cluster that the command line selects.
     target: Target,
 }
 
 impl PlacedTopic {
-    /// `None` unless a catalog decides where this topic is.
+    /// Reads the topic's state. `None` if the cluster has no catalog, or if the catalog stores no placements for this
+    /// kind of topic.
     pub(crate) async fn read(
         cx: &Context,
         target: &Target,
@@ -53,7 +55,7 @@ impl PlacedTopic {
         };
         Ok(Some(Self {
             has_entry: placed.is_some(),
-            copies: match placed {
+            configs_by_set: match placed {
                 Some(copies) => copies,
                 None => read_auto_created(cx, &catalog, name).await,
             },
@@ -63,12 +65,12 @@ impl PlacedTopic {
         }))
     }
 
-    /// The sets of the target that have the topic or may get it, each with its copy.
+    /// The selected sets that have the topic or may get it, each with the topic's current configuration there.
     pub(crate) fn sets(&self) -> impl Iterator<Item = (&str, Option<&FullTopic>)> {
         self.target
             .sets_in(&self.catalog)
-            .map(|set| (set, self.copies.get(set)))
-            .filter(|(set, copy)| copy.is_some() || self.catalog.is_active(set))
+            .map(|set| (set, self.configs_by_set.get(set)))
+            .filter(|(set, config)| config.is_some() || self.catalog.is_active(set))
     }
 
     pub(crate) fn master_of(&self, set: &str) -> Option<&String> {
@@ -81,7 +83,7 @@ impl PlacedTopic {
     }
 
     /// Reads the topic's attributes from the catalog. `None` if the request fails or there is no entry.
-    pub(crate) async fn attributes_now(&self, cx: &Context, name: &str) -> Option<Attributes> {
+    pub(crate) async fn fetch_attributes(&self, cx: &Context, name: &str) -> Option<Attributes> {
         Some(
             cx.admin
                 .topic_entry(&self.catalog.proposer, name)
@@ -104,18 +106,20 @@ impl PlacedTopic {
 
     /// Groups the sets into requests by their new placement. Sets whose placement stays are omitted, so that a
     /// concurrent change of it is not overwritten.
-    fn requests<'p>(&self, planned: &'p PlannedConfigs) -> Vec<Vec<&'p str>> {
+    fn group_into_requests<'p>(&self, planned: &'p PlannedConfigs) -> Vec<Vec<&'p str>> {
         let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {
             let (old, new) = (
-                self.copies.get(set).map(|copy| Placement::of(copy)),
+                self.configs_by_set
+                    .get(set)
+                    .map(|config| Placement::of(config)),
                 Placement::of(topic),
             );
             // A set that loses read queues gets its own request: only that set can check them for unread messages.
-            let asked_alone = old.is_some_and(|old| old.read > new.read).then_some(set);
+            let separate_request_key = old.is_some_and(|old| old.read > new.read).then_some(set);
             if !self.has_entry || old != Some(new) {
                 requests
-                    .entry((new, asked_alone))
+                    .entry((new, separate_request_key))
                     .or_default()
                     .push(set.as_str());
             }
@@ -134,12 +138,12 @@ impl PlacedTopic {
         cx: &Context,
         planned: &mut PlannedConfigs,
         attributes: Option<&str>,
-    ) -> Result<Applied, Failure> {
+    ) -> Result<ApplyOutcome, Failure> {
         let requested = planned.clone();
         let any_config = requested.values().next().ok_or_else(no_active_set)?;
         let mut last_accepting_master = None;
         let mut failures = Vec::new();
-        for sets in self.requests(&requested) {
+        for sets in self.group_into_requests(&requested) {
             let topic = sets
                 .first()
                 .and_then(|set| requested.get(*set))
@@ -187,7 +191,7 @@ pub(crate) async fn delete(
     cx: &Context,
     catalog: &CatalogView,
     topic: &str,
-) -> Result<Applied, Failure> {
+) -> Result<ApplyOutcome, Failure> {
     let unfinished_cleanup = cx
         .admin
         .delete_topic_at_all_sets(&catalog.proposer, topic)

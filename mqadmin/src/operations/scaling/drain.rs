@@ -3,6 +3,13 @@
 //!
 //! A topic that only the drained set can serve gets a placement (queue counts and permission) at another set. Sends to
 //! an ordered topic are paused while its keys move to other queues.
+//!
+//! Each such change is a `TopicMove`. Its progress is stored in the topic's catalog entry as a *resize* record, with
+//! the placements `from` and `to`, so that an interrupted command can be continued or undone. To *switch* is to
+//! activate the new write queues.
+//!
+//! A set is active, draining (read-only in the routes) or retired (removed from the cluster). A draining set is
+//! finally *sealed*, so that it refuses sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +21,7 @@ use minimq_protocol::perm;
 use super::moves::{TopicMove, paused_error};
 use super::reopen::reopen;
 use super::routes::wait_for_routes;
-use super::session::{Session, taken_over};
+use super::session::{Session, concurrent_change_error};
 use super::survey::TopicsSnapshot;
 use crate::failure::Failure;
 use crate::operations::order_config::parse_order_config;
@@ -33,10 +40,10 @@ impl Direction {
         }
     }
 
-    /// Whether these placements are already as this direction leaves an ordered topic: without write queues at `set`
-    /// after a drain, and with some after a resume.
-    fn is_reached(self, set: &str, placements: &Placements) -> bool {
-        placements.get(set).is_some_and(|local| local.write > 0) == (self == Self::Resume)
+    /// Whether an ordered topic with these placements is already in the goal state: without write queues at `set` for a
+    /// drain, and with some for a resume.
+    fn is_goal_reached(self, set: &str, placements: &Placements) -> bool {
+        placements.get(set).is_some_and(|at_set| at_set.write > 0) == (self == Self::Resume)
     }
 }
 
@@ -46,19 +53,21 @@ pub(crate) async fn drain_or_resume(
     set: &str,
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
-    check_sets(session, set, direction)?;
+    check_transition(session, set, direction)?;
     // If an interrupted run in the opposite direction has paused topics but not yet switched their queues, cancel those
     // pauses.
     if !session.cx.dry_run {
         session
             .unpause_unswitched(&|_, resize| {
-                resize.for_set.as_deref() == Some(set) && !direction.is_reached(set, &resize.to)
+                resize.for_set.as_deref() == Some(set)
+                    && !direction.is_goal_reached(set, &resize.to)
             })
             .await?;
     }
     session.wait_for_set(set).await?;
-    // A retired set may have given up messages. Make them readable again.
-    if direction == Direction::Resume && session.set_entry(set)?.state == SetState::Retired {
+    // The set may have been retired with unconsumed messages. Make them readable again.
+    if direction == Direction::Resume && session.require_broker_set(set)?.state == SetState::Retired
+    {
         reopen(session, set).await?;
     }
     let mut moves = plan(session, set, direction).await?;
@@ -89,18 +98,18 @@ pub(crate) async fn drain_or_resume(
 pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placements) -> bool {
     let takes_sends =
         |placement: &Placement| placement.write > 0 && perm::is_writable(placement.perm);
-    placements.get(set).is_some_and(|local| {
+    placements.get(set).is_some_and(|at_set| {
         let mut others = placements
             .iter()
             .filter(|(other, _)| *other != set && session.is_active(other));
         // If the topic takes no sends at `set` anyway, any other active set that has it is enough.
-        !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(local))
+        !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(at_set))
     })
 }
 
 /// Fails if the set is unknown, or for a drain if it is retired or no other set is active.
-fn check_sets(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
-    let state = session.set_entry(set)?.state;
+fn check_transition(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
+    let state = session.require_broker_set(set)?.state;
     if direction == Direction::Resume {
         return Ok(());
     }
@@ -124,7 +133,7 @@ fn no_other_set(set: &str) -> Failure {
 }
 
 /// Fails if another command has paused this topic of the set.
-fn check_pause(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
+fn refuse_if_paused_by_other(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
     match entry
         .resize
         .as_ref()
@@ -154,7 +163,8 @@ async fn plan(
             "no topic {topic}: `mqadmin topic list` shows the topics"
         )));
     }
-    // Wait for the stopped sets on which some topic's sends will depend.
+    // After the drain, some topics could be written only at sets that are down now. Wait for those sets to come back
+    // and apply the catalog.
     if direction == Direction::Drain && session.is_active(set) {
         session
             .wait_until_applied(&stopped_alternative_sets(session, set, &snapshot), &[])
@@ -169,7 +179,7 @@ async fn plan(
             .topics
             .values()
             .filter_map(|entry| entry.sets.get(set))
-            .map(|local| i64::from(local.write))
+            .map(|at_set| i64::from(at_set.write))
             .sum()
     };
     let mut planner = Planner {
@@ -177,19 +187,19 @@ async fn plan(
         set,
         direction,
         snapshot: &snapshot,
-        queues: others
+        write_queues_by_set: others
             .map(|other| (other.as_str(), queues_at(other)))
             .collect(),
     };
     let mut moves = Vec::new();
     for (topic, entry) in &snapshot.topics {
-        check_pause(set, topic, entry)?;
+        refuse_if_paused_by_other(set, topic, entry)?;
         moves.extend(planner.plan(topic, entry)?);
     }
     Ok(moves)
 }
 
-/// The sets without a master that share a topic for which `set` is the only running, writable set.
+/// For each topic whose only running, writable set is `set`, collects its other writable sets, which all lack a master.
 fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
@@ -215,7 +225,7 @@ struct Planner<'p> {
     direction: Direction,
     snapshot: &'p TopicsSnapshot,
     /// The total number of write queues at each set that can take over topics.
-    queues: BTreeMap<&'p str, i64>,
+    write_queues_by_set: BTreeMap<&'p str, i64>,
 }
 
 impl Planner<'_> {
@@ -227,7 +237,7 @@ impl Planner<'_> {
             direction,
             ..
         } = *self;
-        let Some(local) = entry.sets.get(set).copied() else {
+        let Some(at_set) = entry.sets.get(set).copied() else {
             return Ok(None);
         };
         // Continue from the target of an interrupted run, if one has left the topic paused.
@@ -235,12 +245,12 @@ impl Planner<'_> {
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
         if needs_other_set {
-            self.place_elsewhere(topic, entry, local, &mut to)?;
+            self.place_elsewhere(topic, entry, at_set, &mut to)?;
         }
         // An ordered topic is paused if its keys move to other queues. A paused topic stays paused.
         let pauses = unfinished.is_some()
             || self.snapshot.is_ordered(topic)
-                && (needs_other_set || self.moves_keys(topic, entry, local));
+                && (needs_other_set || self.moves_keys(topic, entry, at_set));
         if !pauses && !needs_other_set {
             return Ok(None);
         }
@@ -249,39 +259,39 @@ impl Planner<'_> {
         resize.for_set = Some(set.to_owned());
         // If the interrupted run went in the opposite direction, abort it: its old placements are the goal now.
         if unfinished.is_some()
-            && !direction.is_reached(set, &resize.to)
-            && direction.is_reached(set, &resize.from)
+            && !direction.is_goal_reached(set, &resize.to)
+            && direction.is_goal_reached(set, &resize.from)
         {
             resize.step = ResizeStep::Aborting;
         } else if pauses {
-            // An interrupted abort is turned around, and goes forward again.
+            // An earlier run was interrupted while aborting this resize. Go forward again instead.
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // Record an inactive set as starting without write queues. `updateTopic -c` may have given it some, but no
-            // producer has seen them.
+            // The set is inactive, so producers see no write queues there, even if `updateTopic -c` has configured
+            // some. Record 0 as the starting point.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
-                    .insert(set.to_owned(), Placement { write: 0, ..local });
+                    .insert(set.to_owned(), Placement { write: 0, ..at_set });
             }
             // A drain takes the set's write queues away. A resume makes all its readable queues writable.
-            if !direction.is_reached(set, &resize.to) {
+            if !direction.is_goal_reached(set, &resize.to) {
                 let write = if direction == Direction::Drain {
                     0
                 } else {
-                    local.read
+                    at_set.read
                 };
                 resize
                     .to
-                    .insert(set.to_owned(), Placement { write, ..local });
+                    .insert(set.to_owned(), Placement { write, ..at_set });
             }
         }
         Ok(Some(change))
     }
 
     /// Whether draining or resuming the set changes the queue to which producers map a key of this topic.
-    fn moves_keys(&self, topic: &str, entry: &TopicEntry, local: Placement) -> bool {
+    fn moves_keys(&self, topic: &str, entry: &TopicEntry, at_set: Placement) -> bool {
         let is_active = self.session.is_active(self.set);
         match self.direction {
             Direction::Drain => {
@@ -292,7 +302,7 @@ impl Planner<'_> {
                     .map_or("", String::as_str);
                 // Producers use the set if the route offers it, or if the topic's order configuration (its fixed list
                 // of queues) names it.
-                is_active && local.write > 0
+                is_active && at_set.write > 0
                     || parse_order_config(config).any(|(set, count)| set == self.set && count > 0)
             }
             Direction::Resume => {
@@ -301,38 +311,40 @@ impl Planner<'_> {
                     .resize
                     .as_ref()
                     .is_some_and(|resize| !resize.to.contains_key(self.set));
-                !is_active && !is_leaving && local.read > 0
+                !is_active && !is_leaving && at_set.read > 0
             }
         }
     }
 
-    /// Adds a placement like `local` at another set. Prefers a set that supports the topic's retention and filters,
+    /// Adds a placement like `at_set` at another set. Prefers a set that supports the topic's retention and filters,
     /// then one that lacks the topic, then the one with the fewest write queues.
     fn place_elsewhere(
         &mut self,
         topic: &str,
         entry: &TopicEntry,
-        local: Placement,
+        at_set: Placement,
         placements: &mut Placements,
     ) -> Result<(), Failure> {
-        let emptiest = self.queues.iter_mut().min_by_key(|(other, queues)| {
-            let is_unfit = !self.snapshot.running[**other].can_host(topic, entry);
-            (is_unfit, placements.contains_key(**other), **queues)
-        });
+        let emptiest = self
+            .write_queues_by_set
+            .iter_mut()
+            .min_by_key(|(other, queues)| {
+                let is_unfit = !self.snapshot.running[**other].can_host(topic, entry);
+                (is_unfit, placements.contains_key(**other), **queues)
+            });
         let (other, queues) = emptiest.ok_or_else(|| no_other_set(self.set))?;
-        *queues += i64::from(local.write);
+        *queues += i64::from(at_set.write);
         let read = placements
             .get(*other)
             .map_or(0, |old| old.read)
-            .max(local.read);
-        placements.insert((*other).to_owned(), Placement { read, ..local });
+            .max(at_set.read);
+        placements.insert((*other).to_owned(), Placement { read, ..at_set });
         Ok(())
     }
 }
 
 /// Switches the topics to their new queues, changes the set's state, waits for producers to get the new routes, seals
-/// or unseals the set, and unpauses the topics. A draining set is only read-only in the routes; a sealed one also
-/// refuses sends.
+/// or unseals the set, and unpauses the topics.
 async fn execute_moves(
     session: &Session<'_>,
     set: &str,
@@ -343,18 +355,18 @@ async fn execute_moves(
     set_state(session, set, direction).await?;
     // Wait until all name servers know the new state. Each set has a topic of its own name, whose route has one write
     // queue while the set is active, and none otherwise.
-    let own_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
-    wait_for_routes(session, &BTreeMap::from([(set, own_queues)])).await?;
+    let expected_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
+    wait_for_routes(session, &BTreeMap::from([(set, expected_queues)])).await?;
     // A sealed set refuses sends, so producers must have the new routes first.
-    let seals = direction == Direction::Drain && !session.set_entry(set)?.sealed;
+    let seals = direction == Direction::Drain && !session.require_broker_set(set)?.sealed;
     if seals || moves.iter().any(TopicMove::pauses) {
         session.propagate_routes(moves).await?;
     }
     session
         .edit_catalog(&|edits| {
-            let mut entry = session.set_entry(set)?;
+            let mut entry = session.require_broker_set(set)?;
             if entry.state != direction.state() {
-                return Err(taken_over(set));
+                return Err(concurrent_change_error(set));
             }
             entry.sealed = direction == Direction::Drain;
             // An urgent edit may use the reserved space of a full catalog.
@@ -371,13 +383,13 @@ async fn execute_moves(
 async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {
-            let entry = session.set_entry(set)?;
+            let entry = session.require_broker_set(set)?;
             if entry.state == direction.state() {
                 return Ok(());
             }
-            check_sets(session, set, direction)?;
+            check_transition(session, set, direction)?;
             for (topic, entry) in session.all::<TopicEntry>()? {
-                check_pause(set, &topic, &entry)?;
+                refuse_if_paused_by_other(set, &topic, &entry)?;
             }
             // The checks have read other entries, so any concurrent change must cause a retry.
             edits.needs_same_revision = true;

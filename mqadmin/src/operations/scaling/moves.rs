@@ -1,9 +1,14 @@
-//! Moves topics to new placements, which are their queue counts and permission at each broker set. Progress is stored
-//! in each topic's entry in the catalog, the cluster-wide store of settings.
+//! Moves topics to new *placements*, their queue counts and permission at each broker set (a master and its slaves).
+//! Progress is stored as a `Resize` record in each topic's entry in the catalog, the cluster-wide store of settings.
+//! The record names its *owner*, the run of `mqadmin` that drives it; another run may take it over.
 //!
-//! An ordered topic is paused (`Closed`), gets its new write queues (`Switched`), and is unpaused when its groups have
-//! consumed the old queues. Other topics switch at once. Removed queues stay readable (`Shrinking`). All topics of one
-//! command take each step together, so that they share the waits.
+//! An ordered topic goes through these steps. Other topics get their new queues at once, and start at step 3.
+//!
+//! 1. `Closed`: sends are paused.
+//! 2. `Switched`: the topic has its new write queues. Sends resume when its groups have consumed the old queues.
+//! 3. `Shrinking`: the queues to be removed are still readable.
+//!
+//! All topics of one command take each step together, so that they share the waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +19,7 @@ use minimq_protocol::internal::remains::{RemainingMessages, Remains, RemainsQuer
 
 use super::fitness::SetCapabilities;
 use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};
-use super::session::{Session, not_yet, taken_over};
+use super::session::{Session, concurrent_change_error, not_yet};
 use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
@@ -58,7 +63,7 @@ impl TopicMove {
             has_entry: session.get::<TopicEntry>(topic)?.is_some(),
             resize: Resize {
                 to,
-                owner: session.owner,
+                owner: session.run_id,
                 ..resize
             },
         })
@@ -83,13 +88,13 @@ impl TopicMove {
     }
 
     /// The target placements, with the queues to be removed still readable.
-    pub(super) fn switched(&self) -> Placements {
-        with_readable(self.target(), &self.resize.from)
+    pub(super) fn switched_placements(&self) -> Placements {
+        with_read_only_queues(self.target(), &self.resize.from)
     }
 
     /// The old placements, with the queues to be added already readable.
-    fn widened(&self) -> Placements {
-        with_readable(&self.base_entry.sets, self.target())
+    fn widened_placements(&self) -> Placements {
+        with_read_only_queues(&self.base_entry.sets, self.target())
     }
 
     fn grows(&self) -> bool {
@@ -98,7 +103,7 @@ impl TopicMove {
 
     fn grows_at(&self, set: &str) -> bool {
         let write_queues =
-            |placements: &Placements| placements.get(set).map_or(0, |local| local.write);
+            |placements: &Placements| placements.get(set).map_or(0, |placement| placement.write);
         write_queues(self.target()) > write_queues(&self.base_entry.sets)
     }
 
@@ -111,23 +116,23 @@ impl TopicMove {
             .map(String::as_str)
     }
 
-    /// The topic's entry, or the one that it is about to get.
+    /// The topic's current catalog entry. An auto-created topic that has none yet gets the planned one.
     fn entry(&self, session: &Session<'_>) -> Result<TopicEntry, Failure> {
         session
             .get(&self.topic)?
             .or_else(|| (!self.has_entry).then(|| self.base_entry.clone()))
-            .ok_or_else(|| taken_over(&self.topic))
+            .ok_or_else(|| concurrent_change_error(&self.topic))
     }
 
     /// Whether no other command has changed the placements since this change was planned.
     fn is_based_on(&self, entry: &TopicEntry) -> bool {
         entry.resize == self.base_entry.resize
-            && (entry.sets == self.base_entry.sets || entry.sets == self.widened())
+            && (entry.sets == self.base_entry.sets || entry.sets == self.widened_placements())
     }
 
     /// Whether old queues remain to be removed after the switch.
     pub(super) fn shrinks(&self) -> bool {
-        self.switched() != *self.target()
+        self.switched_placements() != *self.target()
     }
 
     /// The resize record to keep once sends resume. `None` unless queues remain to be removed.
@@ -150,26 +155,26 @@ impl TopicMove {
             .as_deref()
             .and_then(|set| Some((set, self.target().get(set)?.write)));
         queues.extend(resumed_set.filter(|(_, count)| *count > 0));
-        let loses_a_set = from
+        let removes_broker_set = from
             .keys()
             .chain(to.keys())
             .any(|set| !queues.contains_key(set.as_str()));
         KeyMapping {
             topic: &self.topic,
             queues,
-            loses_a_set,
+            removes_broker_set,
         }
     }
 }
 
 /// Adds the queues of `others` to `placements` as read-only queues.
-fn with_readable(placements: &Placements, others: &Placements) -> Placements {
+fn with_read_only_queues(placements: &Placements, others: &Placements) -> Placements {
     let mut placements = placements.clone();
     for (set, other) in others.iter() {
-        let local = placements
+        let placement = placements
             .entry(set.clone())
             .or_insert(Placement { write: 0, ..*other });
-        local.read = local.read.max(other.read);
+        placement.read = placement.read.max(other.read);
     }
     placements
 }
@@ -207,7 +212,7 @@ impl Session<'_> {
             .await?;
         self.prepare_broadcasters(moves).await?;
         // Pause the ordered topics, and wait until the sets have applied that.
-        self.claim(moves).await?;
+        self.begin_moves(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|topic_move| topic_move.pauses()));
         for topic_move in paused.iter().filter(|topic_move| !topic_move.aborts()) {
             report::warn(&format!(
@@ -233,7 +238,7 @@ impl Session<'_> {
         // changes.
         self.store_key_mappings(moves).await?;
         self.edit_owned(&paused, &|topic_move, entry| {
-            replace_placements(entry, &topic_move.switched())
+            replace_placements(entry, &topic_move.switched_placements())
         })
         .await?;
         self.wait_until_applied(&sets_of(moves), &topics).await?;
@@ -246,8 +251,8 @@ impl Session<'_> {
             self.wait_for_new_routes(moves).await?;
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
-            // Check again: an earlier command, whose resize this one has taken over, may have written its order
-            // configuration late.
+            // Store the key mappings again: an earlier command, whose resize this one has taken over, may have
+            // overwritten them late. If they were still right, the routes are final. Otherwise wait once more.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
@@ -260,7 +265,7 @@ impl Session<'_> {
         while !paused.is_empty() {
             let ready = self
                 .retry(async || {
-                    let lag = self.lag(&paused).await?;
+                    let lag = self.blocking_lag(&paused).await?;
                     let lagging =
                         BTreeSet::from_iter(lag.iter().filter_map(|item| item.topic.as_ref()));
                     let ready =
@@ -324,9 +329,10 @@ impl Session<'_> {
         }
         self.check_capabilities(&unpaused).await?;
         unpaused.retain(|topic_move| topic_move.pauses());
-        // Groups with members may lag by up to `--max-lag`. Any other lag would never be consumed during the pause.
+        // A pause lasts until the lag is consumed. Groups with connected members may lag by up to `--max-lag`. Any
+        // other lag must be zero, because nobody would consume it.
         let (mut running_lag, stalled_lag): (Vec<_>, Vec<_>) = self
-            .lag(&unpaused)
+            .blocking_lag(&unpaused)
             .await?
             .into_iter()
             .partition(|item| item.has_members);
@@ -397,9 +403,9 @@ impl Session<'_> {
             for topic_move in &growing {
                 let mut entry = topic_move.entry(self)?;
                 if !topic_move.is_based_on(&entry) {
-                    return Err(taken_over(&topic_move.topic));
+                    return Err(concurrent_change_error(&topic_move.topic));
                 }
-                replace_placements(&mut entry, &topic_move.widened());
+                replace_placements(&mut entry, &topic_move.widened_placements());
                 edits.set(&topic_move.topic, &entry);
             }
             Ok(())
@@ -419,7 +425,7 @@ impl Session<'_> {
     }
 
     /// Stores the first step of each move, with this run as its owner. An unordered topic is switched at once.
-    async fn claim(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+    async fn begin_moves(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         self.edit_catalog(&|edits| {
             for topic_move in moves {
                 let current = topic_move.entry(self)?;
@@ -428,13 +434,13 @@ impl Session<'_> {
                     ..current.clone()
                 };
                 if !topic_move.pauses() {
-                    replace_placements(&mut entry, &topic_move.switched());
+                    replace_placements(&mut entry, &topic_move.switched_placements());
                     entry.resize = topic_move.remaining_resize();
                 }
                 // `edit_catalog` repeats this closure until nothing changes, so the entry may already be this run's own
                 // edit.
                 if current != entry && !topic_move.is_based_on(&current) {
-                    return Err(taken_over(&topic_move.topic));
+                    return Err(concurrent_change_error(&topic_move.topic));
                 }
                 edits.set(&topic_move.topic, &entry);
             }
@@ -462,13 +468,13 @@ impl Session<'_> {
             for topic_move in moves {
                 let mut entry: TopicEntry = self
                     .get(&topic_move.topic)?
-                    .ok_or_else(|| taken_over(&topic_move.topic))?;
+                    .ok_or_else(|| concurrent_change_error(&topic_move.topic))?;
                 // An entry that this run does not own is acceptable only if its resize has ended at this move's target.
                 if self.owns(&entry) {
                     edit(topic_move, &mut entry);
                     edits.set(&topic_move.topic, &entry);
                 } else if entry.resize.is_some() || entry.sets != *topic_move.target() {
-                    return Err(taken_over(&topic_move.topic));
+                    return Err(concurrent_change_error(&topic_move.topic));
                 }
             }
             Ok(())
@@ -507,8 +513,9 @@ impl Session<'_> {
         wait_for_routes(self, &routes.collect()).await
     }
 
-    /// The unconsumed messages that new ones could overtake, except those that the options ignore.
-    async fn lag(&self, moves: &[&TopicMove]) -> Result<Vec<RemainingMessages>, Failure> {
+    /// The unconsumed messages in the old queues, which messages in the new queues could overtake. Omits those that
+    /// `--ignore-group` and `--ignore-unread` exclude.
+    async fn blocking_lag(&self, moves: &[&TopicMove]) -> Result<Vec<RemainingMessages>, Failure> {
         let mut lag = self.unconsumed(moves).await?.items;
         lag.retain(|item| match &item.group {
             Some(group) => !self.args.ignore_group.contains(group),
@@ -535,7 +542,7 @@ impl Session<'_> {
             let mut query = RemainsQuery::default();
             query.first_queues = Some(topics);
             query.only_lag = true;
-            let remains = self.remains(set, &query).await?;
+            let remains = self.remaining_messages(set, &query).await?;
             all.items.extend(remains.items);
             all.broadcast_topics.extend(remains.broadcast_topics);
         }

@@ -1,5 +1,8 @@
-//! When a retired broker set (a master and its slaves) is resumed, makes the messages that it abandoned at its
-//! retirement readable again.
+//! Part of `mqadmin broker resume`. Retiring a broker set (a master and its slaves) removes its queues from all topics,
+//! and may abandon unconsumed messages there. When the set is resumed, this module makes those messages readable again.
+//!
+//! It does so by editing the *catalog*, the cluster-wide settings, in which a *placement* is a topic's queue counts and
+//! permission at one set.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +13,13 @@ use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsQuery};
 
 use super::moves::paused_error;
-use super::session::{Session, taken_over};
+use super::session::{Session, concurrent_change_error};
 use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// Gives each topic with abandoned messages read-only queues at the set. The catalog records this as an unfinished
-/// resize that is removing these queues.
+/// Gives each topic with abandoned messages read-only queues at the set. The queues are temporary, so the catalog
+/// records them as part of an unfinished topic resize, at the step that waits to remove them.
 pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let abandoned = count_remains(session, set, None).await?;
     if abandoned.is_empty() {
@@ -33,30 +36,34 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     for (topic, entry) in session.all::<TopicEntry>()? {
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
-        // Find the topics that the set has left and may have messages of. Their largest queue count at another set is
-        // the first guess for this one.
+        // The topic was once at this set (`left`), and may have abandoned messages there. Its placement with the most
+        // queues at another set is the first guess for the queue count.
         if entry.left.contains(set)
             && abandoned.iter().any(may_belong)
-            && let Some(template) = entry.sets.values().max_by_key(|other| other.read)
+            && let Some(largest_placement) = entry.sets.values().max_by_key(|other| other.read)
         {
-            let read = enough_queues(session, set, &topic, template.read.max(1)).await?;
+            let read =
+                find_covering_queue_count(session, set, &topic, largest_placement.read.max(1))
+                    .await?;
             placements.insert(
                 topic,
                 Placement {
                     read,
                     write: 0,
-                    ..*template
+                    ..*largest_placement
                 },
             );
         }
     }
     session
         .edit_catalog(&|edits| {
-            if session.set_entry(set)?.state != SetState::Retired {
-                return Err(taken_over(set));
+            if session.require_broker_set(set)?.state != SetState::Retired {
+                return Err(concurrent_change_error(set));
             }
             for (topic, placement) in &placements {
-                let mut entry: TopicEntry = session.get(topic)?.ok_or_else(|| taken_over(topic))?;
+                let mut entry: TopicEntry = session
+                    .get(topic)?
+                    .ok_or_else(|| concurrent_change_error(topic))?;
                 let resize = entry.resize.get_or_insert_with(|| Resize {
                     from: entry.sets.clone(),
                     to: entry.sets.clone(),
@@ -67,7 +74,7 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
                     return Err(paused_error(topic, resize));
                 }
                 // Take over the resize: a command that is still waiting on it would remove the queues again.
-                resize.owner = session.owner;
+                resize.owner = session.run_id;
                 resize.from.insert(set.to_owned(), *placement);
                 entry.place(set, *placement);
                 edits.set(topic, &entry);
@@ -77,9 +84,10 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
         .await
 }
 
-/// A queue count that covers all of the topic's messages at the set, found by doubling `queues`. The former count is
-/// not recorded, and a timed message may be due in a queue that is still empty. Too many queues do no harm.
-async fn enough_queues(
+/// Finds a queue count that covers all of the topic's messages at the set, by doubling `queues` until no messages
+/// remain in higher queues. The former count is not recorded. Nor can it be read from the stored queues, because a
+/// timed message may be destined for a queue that is still empty. Too many queues do no harm.
+async fn find_covering_queue_count(
     session: &Session<'_>,
     set: &str,
     topic: &str,
@@ -92,7 +100,8 @@ async fn enough_queues(
             Some(BTreeMap::from([(topic.to_owned(), queues)])),
         )
         .await?;
-        // An item without a topic appears whichever queues are counted.
+        // Done if the topic has nothing in higher queues. Items without a topic are ignored, because every query
+        // returns them.
         if beyond.iter().all(|item| item.topic.is_none()) {
             break;
         }
@@ -101,7 +110,8 @@ async fn enough_queues(
     Ok(queues)
 }
 
-/// Counts the messages left at the set. `first_queues` limits the count to some topics, each from a queue id on.
+/// Counts the unconsumed messages at the set. `first_queues` maps each topic to count to the lowest queue id to count;
+/// `None` counts everything.
 async fn count_remains(
     session: &Session<'_>,
     set: &str,
@@ -111,6 +121,6 @@ async fn count_remains(
     query.first_queues = first_queues;
     query.with_removed_queues = true;
     session
-        .retry(async || Ok(session.remains(set, &query).await?.items))
+        .retry(async || Ok(session.remaining_messages(set, &query).await?.items))
         .await
 }

@@ -1,6 +1,10 @@
 //! `topic resize`: changes a topic's placements, which are its queue counts at each broker set (a master and its
 //! slaves). Sends to an ordered topic are paused during the switch, and removed queues stay readable until they are
-//! consumed. Progress is stored in the cluster's catalog, so an interrupted resize can be continued or aborted.
+//! consumed. Progress is stored in the catalog (the cluster-wide settings on the name servers), so an interrupted
+//! resize can be continued or aborted.
+//!
+//! A `Session` is one run of the command, with its view of the catalog. A `TopicMove` is the planned change from the
+//! old placements to the new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,13 +44,13 @@ pub(crate) struct ResizeRequest {
 
 pub(crate) struct Resized {
     pub(crate) change: TopicMove,
-    /// The messages left in the old queues, which stay readable because of them.
+    /// The unconsumed messages in the old queues. While there are any, those queues cannot be removed.
     remains: Vec<RemainingMessages>,
 }
 
 impl Resized {
     /// A message for the user if old queues could not be removed yet.
-    pub(crate) fn unfinished(&self) -> Option<String> {
+    pub(crate) fn unfinished_message(&self) -> Option<String> {
         let (topic, left) = (&self.change.topic, summary(&self.remains));
         (!self.remains.is_empty()).then(|| format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"))
     }
@@ -61,7 +65,7 @@ pub(crate) async fn resize(
     for set in BTreeSet::from_iter(request.sets.iter().flat_map(List::non_empty)) {
         let entry = session
             .retry_within(NEW_SET_WAIT.min(session.args.wait), async || {
-                session.set_entry(set)
+                session.require_broker_set(set)
             })
             .await?;
         if !session.is_active(set) {
@@ -73,9 +77,10 @@ pub(crate) async fn resize(
     }
     plan_and_run(session, topic, |snapshot, entry| {
         let to = target_placements(session, entry, request)?;
-        let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
-        let pauses = moves_keys && (request.ordered || snapshot.is_ordered(topic));
-        TopicMove::new(session, topic, entry, to, pauses)
+        let changes_write_queues = session.write_queues(&entry.sets) != session.write_queues(&to);
+        // Other write queues map message keys to other queues, which would break the order unless sends are paused.
+        let pauses_sends = changes_write_queues && (request.ordered || snapshot.is_ordered(topic));
+        TopicMove::new(session, topic, entry, to, pauses_sends)
     })
     .await
 }
@@ -102,12 +107,13 @@ pub(crate) async fn resize_to(
                 .iter()
                 .map(|(set, topic)| (set.clone(), Placement::of(topic))),
         );
+        // `true`: pause sends during the switch.
         TopicMove::new(session, topic, entry, to, true)
     });
     // Old queues that could not be removed yet count as a failure here.
     resized
         .await?
-        .unfinished()
+        .unfinished_message()
         .map(Failure::Refused)
         .map_or(Ok(()), Err)
 }
@@ -118,7 +124,8 @@ async fn plan_and_run(
     topic: &str,
     plan: impl FnOnce(&TopicsSnapshot, &TopicEntry) -> Result<TopicMove, Failure>,
 ) -> Result<Resized, Failure> {
-    // Wait for the topic's masters: only a running master can report that a group consumes in order.
+    // Wait until the topic's masters run and have applied the catalog. Whether the topic is ordered depends on how its
+    // groups consume, which only a running master can report.
     let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     session
         .wait_until_applied(&known.sets.keys().map(String::as_str).collect(), &[])
@@ -135,14 +142,14 @@ async fn plan_and_run(
     })?;
     let change = plan(&snapshot, entry)?;
     let to = &change.resize.to;
-    // If an earlier resize has paused the topic, continue it only if it has the same target, is not part of a set's
-    // drain or resume (`for_set`), and is not being aborted.
+    // Refuse if an earlier resize has paused the topic and this command cannot continue it: it has another target, it
+    // belongs to the drain or resume of a whole set (`for_set`), or it is being aborted.
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
         && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
         return Err(paused_error(topic, resize));
     }
-    warn_of_priorities(topic, entry, to);
+    warn_if_priority_count_changes(topic, entry, to);
     match run(session, change).await {
         Err(failure) => Err(undo_own_pause(session, topic, failure).await),
         resized => resized,
@@ -167,7 +174,7 @@ async fn undo_own_pause(session: &Session<'_>, topic: &str, failure: Failure) ->
     })
 }
 
-fn warn_of_priorities(topic: &str, entry: &TopicEntry, to: &Placements) {
+fn warn_if_priority_count_changes(topic: &str, entry: &TopicEntry, to: &Placements) {
     let count = |sets: &Placements| {
         sets.values()
             .map(|placement| placement.write)
@@ -200,8 +207,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     }
     let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
-    // At `Closed`, sends are paused but no queue has changed, so ending the pause is enough. If the resize has advanced
-    // meanwhile, go on to the full abort.
+    // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough. That does nothing
+    // if another run has advanced the resize meanwhile; the full abort below then follows.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
             .unpause_unswitched(&|name, current| name == topic && current == resize)
@@ -216,10 +223,10 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
             });
         }
     }
-    let undo = format!("topic resize {topic} --abort");
+    let abort_command = format!("topic resize {topic} --abort");
     run(session, change)
         .await
-        .map_err(|failure| session.with_paused_topics(failure, &undo))
+        .map_err(|failure| session.with_paused_topics(failure, &abort_command))
 }
 
 /// The placements that the request asks for. Without `--queues` and `--sets`, those of the resize in progress.
@@ -294,20 +301,21 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
         }
         session.unpause(moves).await?;
         if change.shrinks() {
-            remains = shrink(session, &change).await?;
+            remains = remove_old_queues(session, &change).await?;
         }
     }
     Ok(Resized { change, remains })
 }
 
-/// Removes the old queues, or returns the messages left in them. Waits only for groups that have connected members.
-async fn shrink(
+/// Removes the old queues once they are consumed. Waits for that only if all groups with messages left have connected
+/// consumers. Otherwise keeps the queues, and returns what is left in them.
+async fn remove_old_queues(
     session: &Session<'_>,
     change: &TopicMove,
 ) -> Result<Vec<RemainingMessages>, Failure> {
-    // The current placements: the target, plus the old queues as read-only. Those at a set skipped by `--without`
-    // cannot be checked.
-    let switched = change.switched();
+    // `switched` is the current placements: the target, plus the old queues as read-only. Fail if a set with old queues
+    // was excluded with `--without`, since they cannot be checked for messages.
+    let switched = change.switched_placements();
     if let Some(set) = session
         .skipped_sets
         .iter()
@@ -326,7 +334,7 @@ async fn shrink(
                     // Count the messages in the queues from id `kept` on, which are to be removed.
                     let mut query = RemainsQuery::default();
                     query.first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
-                    remains.extend(session.remains(set, &query).await?.items);
+                    remains.extend(session.remaining_messages(set, &query).await?.items);
                 }
             }
             if !remains.is_empty() && remains.iter().all(|item| item.has_members) {

@@ -1,5 +1,10 @@
-//! `broker retire`: removes a drained broker set (a master and its slaves) from its cluster. Marks the set as retired
-//! in the catalog, the cluster-wide store of settings, and removes its queues from all topics.
+//! `broker retire`: removes a broker set (a master and its slaves) from its cluster, after `broker drain` has stopped
+//! sends to it. Marks the set as retired in the catalog, the cluster-wide store of settings, and removes its queues
+//! (*placements*) from all topics.
+//!
+//! *Remains* are the messages still left at the set. They block the retirement unless the user gives up their kind with
+//! `--abandon`. A *resize* is a change of a topic's queues in progress; it may pause sends to the topic, and is owned
+//! by the `mqadmin` run that drives it.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +13,7 @@ use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, Remains
 
 use super::drain::{Direction, drain_or_resume, is_only_set};
 use super::moves::paused_error;
-use super::session::{Session, taken_over};
+use super::session::{Session, concurrent_change_error};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
 
@@ -19,9 +24,9 @@ pub(crate) async fn retire(
     set: &str,
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<Vec<RemainingMessages>, Failure> {
-    let was_retired = session.set_entry(set)?.state == SetState::Retired;
-    // Without a master, nothing can be counted, so all kinds of messages must be abandoned. The set is then drained
-    // here, without waiting for it.
+    let was_retired = session.require_broker_set(set)?.state == SetState::Retired;
+    // If the set has no master, its messages cannot be counted, so the user must abandon all kinds. The drain is then
+    // done here, and no step waits for the set to respond.
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
@@ -47,31 +52,32 @@ pub(crate) async fn retire(
     }
     let mut remains = count_remains(session, set).await?;
     if session.cx.dry_run {
-        return check_abandoned(set, &remains, abandoned).map(|()| remains);
+        return ensure_all_abandoned(set, &remains, abandoned).map(|()| remains);
     }
-    if check_abandoned(set, &remains, abandoned).is_ok() {
-        set_state(session, set, SetState::Retired).await?;
+    if ensure_all_abandoned(set, &remains, abandoned).is_ok() {
+        write_state(session, set, SetState::Retired).await?;
         // Count again: until it was retired, the set accepted messages that consumers sent back for a retry.
         remains = count_remains(session, set).await?;
     }
-    // If messages are still needed, leave the set draining, or put it back to that.
-    if let Err(failure) = check_abandoned(set, &remains, abandoned) {
-        set_state(session, set, SetState::Draining).await?;
+    // If messages remain that the user has not abandoned, fail with the set in the state `Draining`. This undoes a
+    // retirement made above.
+    if let Err(failure) = ensure_all_abandoned(set, &remains, abandoned) {
+        write_state(session, set, SetState::Draining).await?;
         return Err(failure);
     }
     remove_placements(session, set).await?;
     Ok(remains)
 }
 
-/// Fails unless the drain has finished: the set refuses sends (is sealed), none of its topics is paused, and none
-/// depends on it alone.
+/// Fails unless the drain has finished: the set refuses sends (is sealed), no resize has paused one of its topics, and
+/// no topic has queues only on this set.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(
             "{why}: run `mqadmin broker drain {set}` first"
         )))
     };
-    if !session.set_entry(set)?.sealed {
+    if !session.require_broker_set(set)?.sealed {
         return undrained(format!("set {set} still takes messages"));
     }
     for (topic, entry) in session.all::<TopicEntry>()? {
@@ -96,44 +102,50 @@ pub(crate) async fn count_remains(
 ) -> Result<Vec<RemainingMessages>, Failure> {
     session.wait_for_set(set).await?;
     session
-        .retry(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
+        .retry(async || {
+            Ok(session
+                .remaining_messages(set, &RemainsQuery::default())
+                .await?
+                .items)
+        })
         .await
 }
 
 /// Fails if `remains` has messages of a kind that the user has not abandoned.
-fn check_abandoned(
+fn ensure_all_abandoned(
     set: &str,
     remains: &[RemainingMessages],
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<(), Failure> {
-    let needed = Vec::from_iter(
+    let not_abandoned = Vec::from_iter(
         remains
             .iter()
             .filter(|item| !abandoned.contains(&item.kind))
             .cloned(),
     );
-    if needed.is_empty() {
+    if not_abandoned.is_empty() {
         return Ok(());
     }
     let kinds = BTreeSet::from_iter(remains.iter().map(|item| item.kind));
     Err(Failure::Refused(format!(
         "messages are left at set {set}: {}. Wait until `mqadmin broker describe {set}` shows none, or give them up with --abandon {}",
-        summary(&needed),
+        summary(&not_abandoned),
         Vec::from_iter(kinds.iter().map(|kind| kind.as_str())).join(",")
     )))
 }
 
-async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<(), Failure> {
+async fn write_state(session: &Session<'_>, set: &str, state: SetState) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {
             check_drained(session, set)?;
-            // The check has read other entries, so any concurrent change must cause a retry.
+            // `check_drained` has read entries that this edit does not write, so retry the edit if anything in the
+            // catalog changes concurrently.
             edits.needs_same_revision = true;
             edits.set(
                 set,
                 &SetEntry {
                     state,
-                    ..session.set_entry(set)?
+                    ..session.require_broker_set(set)?
                 },
             );
             Ok(())
@@ -145,10 +157,10 @@ async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<
 async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {
-            if session.set_entry(set)?.state != SetState::Retired {
-                return Err(taken_over(set));
+            if session.require_broker_set(set)?.state != SetState::Retired {
+                return Err(concurrent_change_error(set));
             }
-            // An urgent edit may use the reserved space of a full catalog.
+            // Let this edit succeed even if the catalog is at its size limit: urgent edits may use reserved space.
             edits.is_urgent = true;
             // Clear `wiped`, which says that the set's store was replaced by an empty one: whatever the lost store held
             // is given up now.
@@ -156,7 +168,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                 set,
                 &SetEntry {
                     wiped: false,
-                    ..session.set_entry(set)?
+                    ..session.require_broker_set(set)?
                 },
             );
             for (topic, mut entry) in session.all::<TopicEntry>()? {
@@ -164,8 +176,9 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                     entry.leave(set);
                     if let Some(resize) = &mut entry.resize {
                         resize.to.remove(set);
-                        // Take over the resize: a command that is still waiting on it would put the set's queues back.
-                        resize.owner = session.owner;
+                        // Become the resize's owner, which stops the command that started it. That command would
+                        // otherwise put the set's queues back.
+                        resize.owner = session.run_id;
                     }
                     // End a resize that has thereby reached its target.
                     entry.resize.take_if(|resize| resize.to == entry.sets);

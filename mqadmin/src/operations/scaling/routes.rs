@@ -1,9 +1,10 @@
-//! During a resize or drain, checks and updates what producers get from the name servers: routes, and order
-//! configurations (the fixed list of queues to which producers map a topic's keys).
+//! While mqadmin resizes a topic or drains a broker set (a master and its slaves), checks and updates what producers
+//! get from the name servers: routes, and order configurations (the fixed list of queues to which producers map a
+//! topic's keys).
 //!
-//! Each name server has its own routes, so all are asked, including those that the command line does not name. A change
-//! starts only if all of them serve routes. A name server that fails later is skipped, because producers get nothing
-//! from it either, and sends may be paused meanwhile.
+//! Each name server has its own routes, so all are asked, including those that the command line does not name. The
+//! operation starts only if all of them serve routes. A name server that fails later is skipped: it cannot give
+//! producers a stale route, and waiting for it could prolong a pause of sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -26,16 +27,18 @@ pub(super) type OrderConfigs = BTreeMap<String, String>;
 pub(super) struct KeyMapping<'m> {
     pub(super) topic: &'m str,
     pub(super) queues: WriteQueues<'m>,
-    /// Whether a broker set stops taking the topic's sends. A strictly ordered producer assumes that a set missing from
-    /// the route is merely down; only an order configuration corrects that.
-    pub(super) loses_a_set: bool,
+    /// Whether a broker set stops accepting the topic's sends. The topic then needs an order configuration: without
+    /// one, a strictly ordered producer assumes that the set is merely down, and still maps keys to it.
+    pub(super) removes_broker_set: bool,
 }
 
 impl KeyMapping<'_> {
     /// The new order configuration. `None` if the topic needs none.
     fn order_config(&self, old: Option<&String>) -> Option<String> {
-        // A topic without a configuration gets one, starting from empty, only if it loses a set.
-        let old = old.map(String::as_str).or(self.loses_a_set.then_some(""))?;
+        // If the topic has no order configuration yet, create one only if a broker set is removed.
+        let old = old
+            .map(String::as_str)
+            .or(self.removes_broker_set.then_some(""))?;
         Some(with_queues(old, self.queues.clone(), OtherSets::Remove))
     }
 }
@@ -68,7 +71,7 @@ async fn order_configs_at(session: &Session<'_>, server: &str) -> Result<OrderCo
 }
 
 /// Stores the new order configurations at each working name server, and retries until all return them. Returns whether
-/// one had to be changed.
+/// any configuration was written.
 pub(super) async fn store_order_configs(
     session: &Session<'_>,
     mappings: &[KeyMapping<'_>],
@@ -81,14 +84,14 @@ pub(super) async fn store_order_configs(
             Some((mapping.topic.to_owned(), config))
         }));
         for server in working_name_servers(session).await? {
-            let lacking = async || {
+            let fetch_outdated = async || {
                 let stored = order_configs_at(session, &server).await?;
-                let lacking = new
+                let outdated = new
                     .iter()
                     .filter(|(topic, config)| stored.get(*topic) != Some(config));
-                Ok::<_, Failure>(Vec::from_iter(lacking))
+                Ok::<_, Failure>(Vec::from_iter(outdated))
             };
-            for (topic, config) in lacking().await? {
+            for (topic, config) in fetch_outdated().await? {
                 has_changed = true;
                 let request = Command::request(request::PUT_KV_CONFIG)
                     .with_ext("namespace", ORDER_NAMESPACE)
@@ -96,7 +99,7 @@ pub(super) async fn store_order_configs(
                     .with_ext("value", config);
                 call_name_server(session, &server, request, |_| Ok(())).await?;
             }
-            if let Some((topic, _)) = lacking().await?.first() {
+            if let Some((topic, _)) = fetch_outdated().await?.first() {
                 return not_yet(format!(
                     "the name server {server} lacks the order configuration of {topic}"
                 ));
@@ -137,10 +140,10 @@ async fn check_route(
         .map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
     // Count only the sets of this cluster: another cluster may have a topic of this name.
     let mut found: WriteQueues<'_> = counts
-        .filter(|(set, count)| *count > 0 && session.set_entry(set).is_ok())
+        .filter(|(set, count)| *count > 0 && session.require_broker_set(set).is_ok())
         .collect();
-    // Ignore the sets skipped for having no master: they are missing from the routes, or a slave keeps their old queues
-    // there.
+    // The operation may skip broker sets that have no master. Do not compare those: they are missing from the route, or
+    // a slave keeps their old queues in it.
     found.retain(|set, _| !session.is_skipped(set));
     expected.retain(|set, _| !session.is_skipped(set));
     if found != expected {
@@ -182,13 +185,13 @@ async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Fail
 /// The addresses of the given name servers, and of the peers that they report (as `ID-ADDRESS;...`).
 async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
     let mut servers = BTreeSet::from_iter(session.cx.admin.name_servers());
-    let mut members = BTreeSet::new();
+    let mut peers = BTreeSet::new();
     for server in &servers {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         if let Ok(answer) = session.cx.admin.raw(server, request).await
             && let Ok(metadata) = answer.header::<GetMetaDataResponse<'_>>()
         {
-            members.extend(
+            peers.extend(
                 metadata
                     .peers
                     .split(';')
@@ -196,10 +199,10 @@ async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
             );
         }
     }
-    // Use the peer list only if it has more servers: the peers may know each other by addresses that this machine
-    // cannot reach.
-    if members.len() > servers.len() {
-        servers.extend(members);
+    // The peer list is longer, so the command line omits some name servers. Only then is the list used, because it may
+    // have addresses that this machine cannot reach.
+    if peers.len() > servers.len() {
+        servers.extend(peers);
     }
     servers
 }
@@ -209,12 +212,12 @@ async fn call_name_server<T: Default>(
     session: &Session<'_>,
     server: &str,
     request: Command,
-    read: fn(&[u8]) -> Result<T, BodyError>,
+    decode: fn(&[u8]) -> Result<T, BodyError>,
 ) -> Result<T, Failure> {
     let answer = session.cx.admin.raw(server, request).await?;
     let refused = |why: &dyn Display| Failure::Refused(format!("{server}: {why}"));
     match answer.code {
-        response::SUCCESS => read(&answer.body).map_err(|error| refused(&error)),
+        response::SUCCESS => decode(&answer.body).map_err(|error| refused(&error)),
         response::QUERY_NOT_FOUND | response::TOPIC_NOT_EXIST => Ok(T::default()),
         _ => Err(refused(&answer.remark())),
     }

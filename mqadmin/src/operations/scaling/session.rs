@@ -1,6 +1,10 @@
 //! `Session`: one run of a scaling command (resize, drain, resume or retire). It caches the catalog, the cluster-wide
 //! store of settings, edits it with retries on conflict, and waits for broker sets (each a master and its slaves) to
 //! apply the edits.
+//!
+//! A resize changes a topic's queues. A drain moves traffic off a set, a resume undoes that, and a retire removes the
+//! set. A set that is neither draining nor retired is *active*. Sends to an ordered topic are paused while its queues
+//! change.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +30,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Minimum time between two progress lines of one wait.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-const MAX_ATTEMPTS: usize = 100;
-const MAX_LAG: u32 = 1_000;
+const MAX_EDIT_ATTEMPTS: usize = 100;
+const DEFAULT_MAX_LAG: u32 = 1_000;
 
 #[derive(Args)]
 pub(crate) struct ScalingArgs {
@@ -44,7 +48,7 @@ pub(crate) struct ScalingArgs {
     #[arg(long, value_name = "SET")]
     pub(crate) without: Vec<String>,
     /// Pauses an ordered topic only when no group lags by more messages at a set
-    #[arg(long, default_value_t = MAX_LAG)]
+    #[arg(long, default_value_t = DEFAULT_MAX_LAG)]
     pub(super) max_lag: u32,
     /// The time in which all producers fetch a new route
     #[arg(long, default_value = "35s", value_parser = times::duration)]
@@ -63,7 +67,7 @@ impl ScalingArgs {
             ignore_group: Vec::new(),
             ignore_unread: false,
             without: Vec::new(),
-            max_lag: MAX_LAG,
+            max_lag: DEFAULT_MAX_LAG,
             route_wait: Duration::from_secs(35),
             wait: Duration::from_secs(60),
         }
@@ -76,7 +80,7 @@ pub(crate) struct Session<'c> {
     pub(super) cluster: String,
     /// A random id of this run, stored in each resize that it drives. Another command takes a resize over by replacing
     /// the id.
-    pub(super) owner: i64,
+    pub(super) run_id: i64,
     /// The topics whose resizes this run owns.
     pub(super) owned_topics: RefCell<BTreeSet<String>>,
     /// Sets without a master that no step waits for, such as those of `--without`.
@@ -108,7 +112,7 @@ impl<'c> Session<'c> {
             args,
             client: catalog::client(cx, &cluster),
             cluster,
-            owner: RandomState::new().hash_one(()) as i64,
+            run_id: RandomState::new().hash_one(()) as i64,
             owned_topics: RefCell::default(),
             skipped_sets: args.without.iter().cloned().collect(),
             ordered_topics: &[],
@@ -116,7 +120,7 @@ impl<'c> Session<'c> {
         };
         session.refresh().await?;
         for set in &args.without {
-            session.set_entry(set)?;
+            session.require_broker_set(set)?;
             if session.masters().await?.contains_key(set) {
                 return Err(Failure::Refused(format!(
                     "set {set} has a master: leave it out of --without"
@@ -142,7 +146,7 @@ impl<'c> Session<'c> {
         self.content.borrow_mut().update(update);
         for topic in self.owned_topics.borrow().iter() {
             if !self.get(topic)?.is_some_and(|entry| self.owns(&entry)) {
-                return Err(taken_over(topic));
+                return Err(concurrent_change_error(topic));
             }
         }
         Ok(())
@@ -152,7 +156,7 @@ impl<'c> Session<'c> {
         entry
             .resize
             .as_ref()
-            .is_some_and(|resize| resize.owner == self.owner)
+            .is_some_and(|resize| resize.owner == self.run_id)
     }
 
     pub(super) fn get<T: Setting>(&self, name: &str) -> Result<Option<T>, Failure> {
@@ -167,7 +171,7 @@ impl<'c> Session<'c> {
             .collect()
     }
 
-    pub(super) fn set_entry(&self, name: &str) -> Result<SetEntry, Failure> {
+    pub(super) fn require_broker_set(&self, name: &str) -> Result<SetEntry, Failure> {
         self.get(name)?.ok_or_else(|| {
             Failure::NotFound(format!(
                 "the catalog has no set {name}: `mqadmin cluster status` shows its sets"
@@ -176,12 +180,12 @@ impl<'c> Session<'c> {
     }
 
     pub(super) fn is_active(&self, set: &str) -> bool {
-        self.set_entry(set)
+        self.require_broker_set(set)
             .is_ok_and(|entry| entry.state == SetState::Active)
     }
 
-    /// The number of write queues that routes show for each set, given a topic's queues per set. Inactive sets have
-    /// none.
+    /// Given a topic's queue counts per set (`placements`), returns the write queues that producers see in its route.
+    /// Inactive sets and sets without write queues are left out.
     pub(super) fn write_queues<'p>(&self, placements: &'p Placements) -> BTreeMap<&'p str, i32> {
         let counts = placements
             .iter()
@@ -196,7 +200,7 @@ impl<'c> Session<'c> {
         &self,
         edit: &dyn Fn(&mut Edits) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        for _ in 0..MAX_ATTEMPTS {
+        for _ in 0..MAX_EDIT_ATTEMPTS {
             self.refresh().await?;
             let mut edits = Edits::default();
             edit(&mut edits)?;
@@ -318,7 +322,8 @@ impl<'c> Session<'c> {
                         .unwrap_or_default();
                     return not_yet(format!("set {set} is behind the catalog{why}"));
                 }
-                // A master can have the revision and still report single entries as pending: not fully applied.
+                // A master may have received the revision but failed to apply some of its entries. It lists those in
+                // `pending`.
                 let mut keys = topics
                     .iter()
                     .map(|topic| Kind::Topic.key(topic))
@@ -337,8 +342,8 @@ impl<'c> Session<'c> {
         self.wait_until_applied(&BTreeSet::from([set]), &[]).await
     }
 
-    /// Counts the messages that are left at a set. Empty for a skipped set.
-    pub(super) async fn remains(
+    /// Counts the unconsumed messages at a set. Empty for a skipped set.
+    pub(super) async fn remaining_messages(
         &self,
         set: &str,
         query: &RemainsQuery,
@@ -353,7 +358,8 @@ impl<'c> Session<'c> {
             .await?)
     }
 
-    /// Adds to a failure which topics this run leaves paused.
+    /// Extends a failure's message with the topics that this run leaves paused, and the `mqadmin` command (`undo`) that
+    /// resumes them.
     pub(super) fn with_paused_topics(&self, failure: Failure, undo: &str) -> Failure {
         let mut topics = self.all::<TopicEntry>().unwrap_or_default();
         topics.retain(|_, entry| entry.is_paused() && self.owns(entry));
@@ -368,7 +374,7 @@ impl<'c> Session<'c> {
     }
 }
 
-pub(super) fn taken_over(name: &str) -> Failure {
+pub(super) fn concurrent_change_error(name: &str) -> Failure {
     Failure::Refused(format!(
         "another command has changed {name} meanwhile, so this one stops"
     ))

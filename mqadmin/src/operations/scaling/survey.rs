@@ -37,7 +37,7 @@ impl TopicsSnapshot {
                 snapshot.order_configs = order_configs(session).await?;
                 for (set, addr) in session.masters().await? {
                     if session
-                        .set_entry(&set)
+                        .require_broker_set(&set)
                         .is_ok_and(|entry| entry.state != SetState::Retired)
                     {
                         snapshot.add_set(session, set, &addr).await?;

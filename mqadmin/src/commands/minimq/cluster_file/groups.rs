@@ -10,9 +10,9 @@ use super::format::Group;
 use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::connection::context::Context;
-use crate::operations::groups::{GroupUpdate, retry_policy};
+use crate::operations::groups::{GroupUpdate, parse_retry_policy};
 use crate::operations::risks::Risk;
-use crate::operations::topics::signed_changes;
+use crate::operations::topics::prefixed_changes;
 use crate::queries::settings::of_group;
 
 /// A group's name must fit into the name of its retry topic.
@@ -54,7 +54,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             plan.add_error(&["groups", name, error.key()], error);
         }
         for risk in Risk::of_group(Some(base), &after) {
-            let path = [&["groups", name], risk.keys()].concat();
+            let path = [&["groups", name], risk.setting_path()].concat();
             plan.add_risk(cx, &format!("group {name}"), &path, &risk);
         }
         let mut settings = of_group(&after);
@@ -71,7 +71,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             }
         }
         // The request carries only the changed attributes, each written as `+key`, RocketMQ's syntax for setting one.
-        after.extras.attributes = signed_changes(
+        after.extras.attributes = prefixed_changes(
             before.and_then(|group| group.extras.attributes.as_ref()),
             after.extras.attributes,
         );
@@ -107,7 +107,7 @@ fn checked_update(plan: &mut Plan, name: &str, entry: &Group) -> GroupUpdate<'st
         retry_policy: policy.and_then(|policy| {
             plan.ok_or_add_error(
                 &["groups", name, "groupRetryPolicy"],
-                retry_policy(&policy.to_string()).map_err(|failure| failure.describe()),
+                parse_retry_policy(&policy.to_string()).map_err(|failure| failure.describe()),
             )
         }),
         ..GroupUpdate::default()

@@ -23,7 +23,7 @@ use crate::operations::catalog::topics::PlannedConfigs;
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 use crate::operations::risks::{Reaction, Risk};
 use crate::operations::topic_plan::TopicPlan;
-use crate::operations::topics::{TopicUpdate, new_topic, signed_changes};
+use crate::operations::topics::{TopicUpdate, new_topic, prefixed_changes};
 use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_broker_topic, reserve_hours};
@@ -108,7 +108,7 @@ pub(super) async fn plan(
         }
         let settings = of_topic(&after);
         // The request carries only the changed attributes, as `+key`.
-        after.extras.attributes = signed_changes(
+        after.extras.attributes = prefixed_changes(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
             after.extras.attributes,
         );
@@ -132,12 +132,12 @@ pub(super) async fn plan(
         catalog,
         before: &current_configs.collect(),
         after: &planned,
-        hours: attributes
+        retention_hours: attributes
             .get("reserve.time")
             .and_then(|hours| hours.parse().ok()),
     };
     for risk in change.risks(cx).await {
-        let path = path_of(name, entry, risk.keys());
+        let path = path_of(name, entry, risk.setting_path());
         if plan.add_risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
             plan.resizes.insert(name.to_owned(), planned.clone());
         }

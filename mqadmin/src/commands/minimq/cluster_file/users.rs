@@ -11,7 +11,7 @@ use super::format::{ClusterFile, PolicyEntry, User};
 use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::connection::context::Context;
-use crate::operations::topics::signed_changes;
+use crate::operations::topics::prefixed_changes;
 use crate::queries::settings::{Settings, of_attributes, of_user, policy_type};
 
 /// Plans one user of the file, with its policies, at each set. The file holds no password, only the name of an
@@ -185,7 +185,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
         for set in sets {
             let before = set.access.quotas.get(account);
             // Skip the set if no quota changes.
-            let Some(changes) = signed_changes(before, Some(quotas.clone())) else {
+            let Some(changes) = prefixed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
             // Report a quota for an unknown user. Skip this check if the set also has a `plain_acl.yml`, which may
