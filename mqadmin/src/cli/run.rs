@@ -131,7 +131,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
-    let form = common.form();
+    let form = common.output_format();
     // Use plain words instead of RocketMQ's terms for a person at a terminal. `mqadmin console` is exempt: its web
     // pages must not depend on whether it was started from a terminal.
     let is_for_person =

@@ -118,7 +118,7 @@ impl Context {
         Self {
             admin,
             client,
-            form: common.form(),
+            form: common.output_format(),
             dry_run: common.dry_run,
             planned_resizes: Rc::default(),
             reach: Rc::default(),

@@ -1,4 +1,5 @@
-//! The command-line options that every `mqadmin` command accepts.
+//! The command-line options that every `mqadmin` command accepts. A *context* is a saved connection profile: name
+//! servers, account and TLS settings.
 
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ impl CommonArgs {
         Ok(())
     }
 
-    pub(crate) fn form(&self) -> OutputFormat {
+    pub(crate) fn output_format(&self) -> OutputFormat {
         if self.json {
             OutputFormat::Json
         } else {

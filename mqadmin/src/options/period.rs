@@ -53,7 +53,7 @@ impl Period {
 
 /// A [`Period`] with the names that the stock tool has.
 #[derive(Args)]
-pub(crate) struct StockPeriod {
+pub(crate) struct RocketMqPeriod {
     /// Stored not before, as yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(short, long = "beginTimestamp")]
     begin: Option<Moment>,
@@ -62,7 +62,7 @@ pub(crate) struct StockPeriod {
     end: Option<Moment>,
 }
 
-impl StockPeriod {
+impl RocketMqPeriod {
     pub(crate) fn range(&self) -> TimeRange {
         TimeRange::between(self.begin.as_ref(), self.end.as_ref())
     }

@@ -64,7 +64,7 @@ impl ContextFolder {
         Ok(self.0.join(format!("{name}{SUFFIX}")))
     }
 
-    pub(crate) fn existing(&self, name: &str) -> Result<PathBuf, Failure> {
+    pub(crate) fn existing_path(&self, name: &str) -> Result<PathBuf, Failure> {
         let path = self.path_of(name)?;
         if !path.try_exists().map_err(cannot("read", path.display()))? {
             return Err(Failure::NotFound(format!(
@@ -88,7 +88,7 @@ impl ContextFolder {
     }
 
     pub(crate) fn read(&self, name: &str) -> Result<SavedContext, Failure> {
-        let path = self.existing(name)?;
+        let path = self.existing_path(name)?;
         let bytes = fs::read(&path).map_err(cannot("read", path.display()))?;
         // Report only the line number: the parser's own message may quote the secret.
         let saved = serde_json::from_slice(&bytes).map_err(|error| {
@@ -112,7 +112,7 @@ impl ContextFolder {
     }
 
     pub(crate) fn delete(&self, name: &str) -> Result<(), Failure> {
-        let path = self.existing(name)?;
+        let path = self.existing_path(name)?;
         if self.current()?.as_deref() == Some(name) {
             self.set_current(None)?;
         }

@@ -1,4 +1,4 @@
-//! Reads times in the forms that people type.
+//! Parses the times and durations in `mqadmin`'s options, such as `yesterday`, `-2h` or `2026-12-23 13:00`.
 
 use std::str::FromStr;
 
@@ -16,9 +16,9 @@ const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 /// The value of an option that is a time.
 #[derive(Clone)]
 pub(crate) struct Moment {
-    /// Since 1970.
+    /// Milliseconds since 1970.
     pub(crate) ms: i64,
-    /// As it was typed, for messages.
+    /// The text as it was typed, for output and errors.
     pub(crate) text: String,
 }
 
@@ -50,18 +50,18 @@ impl FromStr for Moment {
 
 /// Milliseconds since 1970 of a time given as an option.
 pub(crate) fn moment(text: &str) -> Result<i64, String> {
-    moment_or_hint(text, "now, beginning")
+    parse_with_hint(text, "now, beginning")
 }
 
 /// Parses a time. The error suggests `keywords`, the option's words for the earliest and the latest time.
-fn moment_or_hint(text: &str, keywords: &str) -> Result<i64, String> {
+fn parse_with_hint(text: &str, keywords: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_time(text, &now).ok_or_else(|| {
         format!("\"{text}\" is not a time: use {keywords}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
     })
 }
 
-/// As [`moment`], for the time at which a message is due.
+/// Parses the delivery time of a timed message. Unlike [`moment`], also accepts future spans such as `+2h`.
 fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
     parse_due(text, &now).ok_or_else(|| {
@@ -108,19 +108,19 @@ pub(crate) fn duration(text: &str) -> Result<std::time::Duration, String> {
         .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
-/// A [`duration`] that is one or more whole hours.
+/// Parses a [`duration`] into hours. `None` unless it is a positive, whole number of hours.
 pub(crate) fn whole_hours(text: &str) -> Option<u128> {
     let hour = std::time::Duration::from_secs(3600).as_nanos();
     let length = duration(text).ok()?.as_nanos();
     (length > 0 && length.is_multiple_of(hour)).then_some(length / hour)
 }
 
-/// As [`moment`], for resetting offsets. These requests have a special value for the end.
+/// Parses the target time of an offset reset. Unlike [`moment`], returns `LATEST` for `now`, `end` and `latest`.
 pub(crate) fn reset_target(text: &str) -> Result<i64, String> {
     if is_now(text) {
         return Ok(LATEST);
     }
-    moment_or_hint(text, "start, end")
+    parse_with_hint(text, "start, end")
 }
 
 fn is_now(text: &str) -> bool {

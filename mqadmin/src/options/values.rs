@@ -14,7 +14,8 @@ use crate::failure::Failure;
 /// Upper limit of a duration that `seconds` accepts.
 const MAX_SECONDS: f64 = 86_400.0;
 
-/// What is wrong with a value, as the words that follow the name of its option.
+/// What is wrong with a value. The text continues a sentence that begins with the option's name:
+/// `is "x", it must be …`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct WrongValue(pub(crate) String);
@@ -51,8 +52,10 @@ impl Deref for FreeText {
     }
 }
 
-/// A trimmed text that may be empty, which means "none". Elsewhere an empty value is usually a variable that a script has not set, and
-/// taking it for a missing option would widen the command to all brokers or groups.
+/// A trimmed text that may be empty, which means "none".
+///
+/// Other options refuse an empty value. It usually comes from an unset variable in a script, and treating it as an
+/// absent option would widen the command to all brokers or groups.
 #[derive(Clone)]
 pub(crate) struct OrEmpty(String);
 
@@ -109,6 +112,7 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     )))
 }
 
+/// A parser for whole numbers in `range`.
 pub(crate) fn within<T: FromStr + PartialOrd + Display + Clone>(
     range: RangeInclusive<T>,
 ) -> impl Fn(&str) -> Result<T, WrongValue> + Clone {
@@ -153,7 +157,7 @@ pub(crate) fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, Wr
     })
 }
 
-/// The variant that a word names. Unlike clap's own parser of enums, it words a mistake as the other options do.
+/// Parses a word into an enum variant. Unlike clap's own parser, it reports errors in the style of the other options.
 pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> {
     let variants = T::value_variants();
     let words = Vec::from_iter(variants.iter().filter_map(T::to_possible_value));

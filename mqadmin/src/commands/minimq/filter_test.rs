@@ -17,7 +17,7 @@ use super::wasm::{LocalFilter, LogLine, Summary, read_module};
 use crate::commands::shared::formats::{message_json, message_line, parse_json_or_null};
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::options::period::StockPeriod;
+use crate::options::period::RocketMqPeriod;
 use crate::options::values::{refuse_without, within};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
@@ -65,7 +65,7 @@ struct FilterTestArgs {
     #[arg(short, long = "consumerGroup")]
     group: Option<String>,
     #[command(flatten)]
-    period: StockPeriod,
+    period: RocketMqPeriod,
     /// Maximum number of messages
     #[arg(long, default_value = "10000", value_parser = within::<u64>(1..=10_000_000))]
     max: u64,

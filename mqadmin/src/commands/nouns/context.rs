@@ -216,7 +216,7 @@ fn unset(cx: &Context) -> Outcome {
 fn delete(cx: &Context, NameArgs { name }: &NameArgs) -> Outcome {
     let folder = user_context_folder(cx)?;
     // Fails if there is no such context, also in a dry run.
-    folder.existing(name)?;
+    folder.existing_path(name)?;
     write_unless_dry_run(cx, &format!("context {name} is deleted"), || {
         folder.delete(name)
     })

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::commands::shared::formats::{Charset, message_json, message_line};
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::options::period::{StockPeriod, TimeRange};
+use crate::options::period::{RocketMqPeriod, TimeRange};
 use crate::options::values::{integer, refuse_without};
 use crate::output::report::Report;
 use crate::output::text;
@@ -56,7 +56,7 @@ struct PrintMsgArgs {
     #[arg(short = 's', long = "subExpression", default_value = "*")]
     tags: String,
     #[command(flatten)]
-    period: StockPeriod,
+    period: RocketMqPeriod,
     /// With the bodies
     #[arg(short = 'd', long = "printBody", default_value = "true", action = Set)]
     print_body: bool,
@@ -86,7 +86,7 @@ struct PrintMsgByQueueArgs {
     #[arg(short = 's', long = "subExpression", default_value = "*")]
     tags: String,
     #[command(flatten)]
-    period: StockPeriod,
+    period: RocketMqPeriod,
     /// Prints the messages
     #[arg(short, long, default_value = "false", action = Set)]
     print_msg: bool,
@@ -120,7 +120,7 @@ struct ConsumeMessageArgs {
     #[arg(short, long = "consumerGroup", default_value = TOOLS_CONSUMER_GROUP)]
     group: String,
     #[command(flatten)]
-    period: StockPeriod,
+    period: RocketMqPeriod,
     /// Maximum number of messages
     #[arg(short = 'c', long = "MessageNumber", default_value = "128", value_parser = integer::<i64>)]
     max: i64,

@@ -1,12 +1,12 @@
 //! `mqadmin queryMsgTraceById`: shows who sent a message, who consumed it, and how long that took. The message is
 //! identified by the id that its producer assigned. Clients write these traces to a trace topic, which is searched
-//! within an optional time range (`StockPeriod`, with RocketMQ's option names).
+//! within an optional time range (`RocketMqPeriod`, with RocketMQ's option names).
 
 use clap::Args;
 use serde_json::json;
 
 use crate::connection::context::Context;
-use crate::options::period::StockPeriod;
+use crate::options::period::RocketMqPeriod;
 use crate::options::values::within;
 use crate::output::columns::plain_cell;
 use crate::output::report::Report;
@@ -32,7 +32,7 @@ struct QueryMsgTraceByIdArgs {
     #[arg(short, long = "traceTopic", default_value = TRACE_TOPIC)]
     trace_topic: String,
     #[command(flatten)]
-    period: StockPeriod,
+    period: RocketMqPeriod,
     /// Most trace messages read at each broker
     #[arg(short = 'c', long = "maxNum", default_value_t = MAX_TRACES, value_parser = within(1..=10_000))]
     max_num: i32,
