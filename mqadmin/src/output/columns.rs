@@ -4,8 +4,8 @@ use serde_json::{Map, Value};
 
 use super::report::{Colour, Report, Row};
 
-/// Heading, name in JSON, and the function that returns the cell of a row. A column without heading is only in JSON,
-/// one without name only in text.
+/// A column: its text heading, its JSON key, and a function that computes its cell for a row. An empty heading omits
+/// the column from text output, and an empty key omits it from JSON.
 pub(crate) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
 
 /// Heading of a column that is only in text, and the function that returns the cell of a row.

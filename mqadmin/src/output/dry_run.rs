@@ -15,15 +15,17 @@ const MAX_BODY_CHARS: usize = 200;
 /// The requests that would have been sent.
 pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
     let mut planned = admin.planned();
-    // Requests to several servers were recorded in random order, so sort them.
+    // The same request goes to several servers concurrently, and is recorded in random order. Sort each such run by
+    // address.
     for same_code in planned.chunk_by_mut(|a, b| a.code == b.code) {
         same_code.sort_by(|a, b| a.addr.cmp(&b.addr));
     }
     planned
 }
 
-/// Replaces a report about changes by a list of the requests that would have been sent.
-pub(crate) fn dry_run_report(report: Report, admin: &Admin, resizes: &[String]) -> Report {
+/// Replaces a command's report with the list of requests that would have been sent. `resized_topics` are the topics
+/// whose queue counts the command would change first.
+pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[String]) -> Report {
     let planned = requests(admin);
 
     if planned.is_empty() {
@@ -33,24 +35,25 @@ pub(crate) fn dry_run_report(report: Report, admin: &Admin, resizes: &[String]) 
     Report::default()
         .with_failures(report.failures().to_vec())
         .with_warnings(report.warnings().to_vec())
-        .lines(resizes.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
+        .lines(resized_topics.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,
             &[
+                // Each column is (text heading, JSON key, cell). Without a heading, it appears only in JSON.
                 ("#Addr", "addr", |request| plain_cell(&*request.addr)),
                 ("#Code", "code", |request| plain_cell(request.code)),
                 ("#Request", "name", |request| plain_cell(name(request.code))),
                 ("#Fields", "fields", |request| {
-                    formatted_cell(fields_json(request), fields(request))
+                    formatted_cell(fields_json(request), fields_and_body_text(request))
                 }),
                 ("", "body", |request| plain_cell(masked_body(&request.body))),
             ],
         )
         .wrap_json(|requests| {
             let mut plan = json!({ "dryRun": true, "requests": requests });
-            if !resizes.is_empty() {
-                plan["resizes"] = json!(resizes);
+            if !resized_topics.is_empty() {
+                plan["resizes"] = json!(resized_topics);
             }
             plan
         })
@@ -68,7 +71,7 @@ pub(crate) fn name(code: i32) -> &'static str {
     request::name(code).unwrap_or("unknown")
 }
 
-fn fields(request: &PlannedRequest) -> String {
+fn fields_and_body_text(request: &PlannedRequest) -> String {
     let mut parts: Vec<String> = request
         .fields
         .iter()

@@ -1,5 +1,7 @@
-//! The output of a command: lines and tables for people, a JSON value for scripts, and what could not be done. All output
-//! passes through here, where the control characters in users' text are escaped.
+//! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, and what could not be
+//! done. All output passes through here, where the control characters in users' text are escaped.
+//!
+//! Text has two styles: that of RocketMQ's `mqadmin`, which scripts parse, and a *terminal style* for people.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -31,7 +33,7 @@ enum Block {
         headings: Vec<&'static str>,
         rows: Vec<Row>,
         /// Columns that are dropped on a narrow screen, in this order. With `None`, the table is fitted to the screen
-        /// only in plain mode, the output style for people.
+        /// only in terminal style.
         optional_columns: Option<&'static [&'static str]>,
     },
 }
@@ -44,8 +46,7 @@ pub(crate) struct Report {
     /// The parts of the command that could not be done.
     failures: Vec<String>,
     warnings: Vec<String>,
-    /// Everything has been shown already.
-    quiet: bool,
+    is_already_printed: bool,
     found_nothing: bool,
 }
 
@@ -61,7 +62,7 @@ impl Report {
     /// An empty report, for commands that have already printed everything.
     pub(crate) fn already_printed() -> Self {
         Self {
-            quiet: true,
+            is_already_printed: true,
             ..Self::default()
         }
     }
@@ -158,7 +159,7 @@ impl Report {
         self
     }
 
-    /// Adds something that could not be done. The exit status becomes 4.
+    /// Adds something that could not be done. The command then exits with status 4, for an incomplete result.
     pub(crate) fn with_failure(mut self, what: impl Into<String>) -> Self {
         self.failures.push(what.into());
         self
@@ -175,7 +176,8 @@ impl Report {
         self
     }
 
-    /// Marks a deletion of something that does not exist, which needs no confirmation.
+    /// Records whether the thing that the command would delete is absent. If so, the user is not asked for
+    /// confirmation.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self
@@ -200,7 +202,7 @@ impl Report {
 
     /// `one_line` writes JSON without line breaks, for commands that print many documents.
     pub(crate) fn to_string_in(&self, form: OutputFormat, one_line: bool) -> String {
-        if self.quiet {
+        if self.is_already_printed {
             return String::new();
         }
         let json = match form {
@@ -227,7 +229,7 @@ impl Report {
                     headings,
                     rows,
                     optional_columns,
-                    // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
+                    // Terminal style always fits a table to the screen. Otherwise a table is fitted only if it has
                     // `optional_columns` and the width is known.
                 } => match optional_columns.zip(terminal::width()) {
                     _ if dialect::is_plain_mode() => {
@@ -235,7 +237,7 @@ impl Report {
                             optional_columns.unwrap_or_default(),
                             terminal::width().unwrap_or(DEFAULT_WIDTH),
                         );
-                        table::append_plain(
+                        table::append_translated(
                             &mut out,
                             headings,
                             rows.clone(),

@@ -1,4 +1,5 @@
-//! Lays out tables for a terminal.
+//! Lays out tables for a terminal, in two styles. `append` prints headings and cells as given. `append_translated`
+//! first turns RocketMQ's headings and codes into plain words, with the module `dialect`.
 
 use std::cmp::Reverse;
 
@@ -100,9 +101,9 @@ pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], optional: &[&str],
     }
 }
 
-fn truncate(cell: &mut String, room: usize) {
-    if cell.width() > room {
-        while cell.width() >= room && cell.pop().is_some() {}
+fn truncate(cell: &mut String, max_width: usize) {
+    if cell.width() > max_width {
+        while cell.width() >= max_width && cell.pop().is_some() {}
         cell.push('…');
     }
 }
@@ -139,7 +140,7 @@ fn append_line(
 
 /// Appends a table for people: RocketMQ's headings and codes are translated into plain words, and the table is fitted
 /// to `width`. A truncated cell is repeated in full below its row.
-pub(crate) fn append_plain(
+pub(crate) fn append_translated(
     out: &mut String,
     declared_headings: &[&str],
     mut rows: Vec<Row>,
@@ -159,7 +160,7 @@ pub(crate) fn append_plain(
         .filter(|name| declared_headings.contains(name));
     let optional = Vec::from_iter(optional.copied().map(dialect::heading));
     drop_optional_columns(&mut headings, &mut rows, &optional, width);
-    let widths = narrowed(&headings, &rows, width);
+    let widths = narrowed_widths(&headings, &rows, width);
     append_line(out, &headings, &widths, coloured.then_some(Colour::Bold));
     for mut row in rows {
         let mut in_full = String::new();
@@ -175,7 +176,7 @@ pub(crate) fn append_plain(
 }
 
 /// Column widths that fit `width`. Narrows as few columns as possible, because each truncated cell costs an extra line.
-fn narrowed(headings: &[&str], rows: &[Row], width: usize) -> Vec<usize> {
+fn narrowed_widths(headings: &[&str], rows: &[Row], width: usize) -> Vec<usize> {
     let mut widths = widths(headings, rows);
     let mut widest_first = Vec::from_iter(0..widths.len());
     widest_first.sort_by_key(|index| Reverse(widths[*index]));

@@ -18,46 +18,47 @@ pub(crate) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-/// `yyyy-MM-dd HH:mm:ss,SSS` in the machine's time zone; empty for no time.
+/// Formats Unix milliseconds as `yyyy-MM-dd HH:mm:ss,SSS` in the local time zone. Returns an empty string if `ms` is
+/// not positive.
 pub(crate) fn time(ms: i64) -> String {
     if ms <= 0 {
         return String::new();
     }
-    format!("{},{:03}", seconds(ms), ms.rem_euclid(1000))
+    format!("{},{:03}", date_time_to_seconds(ms), ms.rem_euclid(1000))
 }
 
-/// `yyyy-MM-dd HH:mm:ss` in the machine's time zone; `N/A` for no time.
+/// Formats Unix milliseconds as `yyyy-MM-dd HH:mm:ss` in the local time zone. Returns `N/A` if `ms` is not positive.
 pub(crate) fn time_or_na(ms: i64) -> String {
     if ms <= 0 {
         return "N/A".to_owned();
     }
-    seconds(ms)
+    date_time_to_seconds(ms)
 }
 
-fn seconds(ms: i64) -> String {
+fn date_time_to_seconds(ms: i64) -> String {
     let time = jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX);
     let zoned = time.to_zoned(crate::output::time_zone::zone());
     zoned.strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// ms since 1970.
+/// The current time in Unix milliseconds.
 pub(crate) fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-/// `1 message`, `2 messages`.
+/// A number with a noun whose plural ends in "s": `1 message`, `2 messages`.
 pub(crate) fn count(number: impl ToString, singular: &str) -> String {
     count_as(number, singular, &format!("{singular}s"))
 }
 
-/// `1 message waits`, `2 messages wait`.
+/// A number with the given singular or plural phrase: `1 message waits`, `2 messages wait`.
 pub(crate) fn count_as(number: impl ToString, singular: &str, plural: &str) -> String {
     let number = number.to_string();
     let words = if number == "1" { singular } else { plural };
     format!("{number} {words}")
 }
 
-/// `36 hours`, `30 days`.
+/// A number of hours, shown in days if it is a whole number of them: `36 hours`, `30 days`.
 pub(crate) fn hours(hours: i64) -> String {
     if hours > 0 && hours % 24 == 0 {
         count(hours / 24, "day")
@@ -66,7 +67,7 @@ pub(crate) fn hours(hours: i64) -> String {
     }
 }
 
-/// `66 s`, `3 min`, `5 h`, `4 days`.
+/// A duration, rounded down to one unit: `66 s`, `3 min`, `5 h`, `4 days`.
 pub(crate) fn span(time: std::time::Duration) -> String {
     match time.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
@@ -76,7 +77,7 @@ pub(crate) fn span(time: std::time::Duration) -> String {
     }
 }
 
-/// `1.5 GiB`.
+/// A byte count in binary units: `1.5 GiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if bytes < 1024 {
