@@ -15,7 +15,9 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::options::values::List;
 use crate::output::text;
-use crate::queries::dead_letters::{DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts};
+use crate::queries::dead_letters::{
+    DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts_by_group,
+};
 
 const PATH: &str = "/dead-letters";
 /// Maximum number of characters of an error in the list. The message's own page shows the full text.
@@ -53,7 +55,7 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
 }
 
 async fn groups_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let (mut groups, read_failures) = counts(&site.cx).await?;
+    let (mut groups, read_failures) = counts_by_group(&site.cx).await?;
     groups.retain(|(group, _)| matches_search(group, fields));
     let (page_rows, page_links) = paginate(&groups, fields, PATH, &["q"]);
     let link = |group: &str| html! { a href=(url_of(group)) { (group) } };
@@ -109,7 +111,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     };
     // Taken before the letters are read, so that the bulk buttons leave out letters that arrive later.
     let now = format!("{:.3}", Timestamp::now());
-    let dead_letters = DeadLetters::of(cx, group).await?;
+    let dead_letters = DeadLetters::fetch(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
     let page = fields.number("page").unwrap_or(1).clamp(1, last_page);
     let rows_through_page = page as usize * ROWS_PER_PAGE;
@@ -181,8 +183,8 @@ pub(super) async fn preview_effect(
 ) -> Result<Markup, Failure> {
     let (group, selection) = (fields.required("group")?, required_selection(fields)?);
 
-    let dead_letters = DeadLetters::of(&site.cx, group).await?;
-    let selected = dead_letters.count_of(&site.cx, &selection).await?;
+    let dead_letters = DeadLetters::fetch(&site.cx, group).await?;
+    let selected = dead_letters.count_selected(&site.cx, &selection).await?;
     if selected == 0 {
         return Err(Failure::NotFound(format!(
             "no dead letter of group {group} matches; it may have been handled meanwhile"

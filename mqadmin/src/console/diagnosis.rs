@@ -14,7 +14,7 @@ use super::prose::sentence;
 use super::site::Site;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, diagnose_cluster};
+use crate::queries::diagnosis::{Diagnosis, Finding, Severity, Thresholds, diagnose_cluster};
 
 /// Maximum number of findings of each kind on the page that shows all kinds.
 const MAX_FINDINGS_PER_KIND: usize = 5;
@@ -34,7 +34,7 @@ fn start_diagnosis(site: &Rc<Site>) {
     site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
-        let diagnosis = diagnose_cluster(&site.cx.fresh(), None, Limits::DEFAULT).await;
+        let diagnosis = diagnose_cluster(&site.cx.fresh(), None, Thresholds::DEFAULT).await;
         site.diagnoses
             .last
             .replace(Some((text::now_ms(), diagnosis)));
@@ -109,7 +109,7 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
     }
     html! {
         @if all.is_empty() && diagnosis.failures.is_empty() {
-            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(diagnosis.brokers as i64, diagnosis.state.noun())) ", and all groups and filters." } }))
+            (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(diagnosis.broker_count as i64, diagnosis.state.noun())) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
             (render_kind_section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))

@@ -15,7 +15,9 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::answers::is_unsupported_request;
-use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
+use crate::queries::filter_deploy::{
+    Attachment, attachments, broker_error_lines, parameters_text, versions,
+};
 use crate::queries::overview::{filter_servers, size};
 
 /// The query parameters that hold the page numbers of the three lists: attachments, versions and running filters.
@@ -84,7 +86,7 @@ fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
             html! { code { (format!("{:.12}", row.version.hash)) } }
         })
         .text("Brokers", |row| row.brokers.join(", "))
-        .text("Used by", |row| row.users.join(", "));
+        .text("Used by", |row| row.used_by.join(", "));
     html! {
         h2 id=(PAGE_PARAMS[0]) { "Attached to groups" }
         @if attached.is_empty() {
@@ -137,7 +139,7 @@ pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page
     };
     Ok(
         Page::new("/filters", format!("Filter of {group} for {topic}"), body)
-            .notices(missed(&all.missed)),
+            .notices(broker_error_lines(&all.missed)),
     )
 }
 
@@ -184,7 +186,7 @@ pub(super) async fn list_page(site: &Site, fields: &Fields) -> Result<Page, Fail
     let (shown, page_links) = paginate(&running, fields, "/filters", &PAGE_PARAMS);
     let deployed = match cx.admin.deployed_filters().await {
         Ok(all) => {
-            notices.extend(missed(&all.missed));
+            notices.extend(broker_error_lines(&all.missed));
             deployed_section(&all, fields)
         }
         Err(error) => {

@@ -204,9 +204,9 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     let trend = lag.trend().map(|_| lag.trend_text().to_owned());
     html! {
         (tile("Lag", total(lag.messages, is_complete), trend))
-        (tile("Lag time", html! { (lag.time_text()) }, Some("of the oldest message".to_owned())))
-        (tile("In per second", html! { (lag.in_text()) }, None))
-        (tile("Out per second", html! { (lag.out_text()) }, None))
+        (tile("Lag time", html! { (lag.oldest_age_text()) }, Some("of the oldest message".to_owned())))
+        (tile("In per second", html! { (lag.in_rate_text()) }, None))
+        (tile("Out per second", html! { (lag.out_rate_text()) }, None))
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         && progress.offset_table.is_empty()
         && received.is_empty()
         && attached_filters.as_deref().unwrap_or_default().is_empty();
-    let (dead_letter_count, dead_letter_errors) = match DeadLetters::of(cx, group).await {
+    let (dead_letter_count, dead_letter_errors) = match DeadLetters::fetch(cx, group).await {
         Ok(letters) => (letters.count(), letters.failures),
         Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
             return Err(failure);

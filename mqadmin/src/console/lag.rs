@@ -9,10 +9,10 @@ use crate::queries::lag::{GroupLag, Lag};
 pub(super) fn columns<T>(table: Table<'_, T>, lag: fn(&T) -> &Lag) -> Table<'_, T> {
     table
         .number("Lag", |row| lag(row).messages)
-        .right_aligned("Lag time", |row| lag(row).time_text())
+        .right_aligned("Lag time", |row| lag(row).oldest_age_text())
         .nowrap("Trend", |row| lag(row).trend_text())
-        .right_aligned("In/s", |row| lag(row).in_text())
-        .right_aligned("Out/s", |row| lag(row).out_text())
+        .right_aligned("In/s", |row| lag(row).in_rate_text())
+        .right_aligned("Out/s", |row| lag(row).out_rate_text())
 }
 
 /// The cell with a group's member count. Shows a warning if the group is paused, or has a lag but no members.

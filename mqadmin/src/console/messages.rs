@@ -39,7 +39,7 @@ async fn search_by_key_or_id(
 ) -> Result<SearchResults, Failure> {
     let (key, id, page_cursor) = (fields.get("key"), fields.get("id"), parse_cursor(fields));
     let selection = selection(fields)?;
-    if matches!(selection.expression(), Expression::Sql(_)) {
+    if matches!(selection.broker_filter(), Expression::Sql(_)) {
         return Err(Failure::Usage(
             "brokers apply no SQL expression to a search by key or id: leave one of them empty"
                 .to_owned(),

@@ -116,9 +116,9 @@ impl Roster {
             }
             let set_pool = Pool::BrokerSet(set.name.clone());
             for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
-                // `node_at` adds the broker to the set, marked as absent. Its broker id is not remembered, so 0 is a
+                // `get_or_insert_node` adds the broker to the set, marked as absent. Its broker id is not remembered, so 0 is a
                 // placeholder.
-                set.node_at(addr, 0);
+                set.get_or_insert_node(addr, 0);
             }
         }
         state

@@ -18,7 +18,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::queries::lag::is_user_group;
 use crate::queries::members::all_connections;
 use crate::queries::ranking::TopicTotal;
-use crate::queries::settings::{Settings, of_group, of_topic, value_text};
+use crate::queries::settings::{Settings, of_topic, settings_of_group, value_text};
 use crate::queries::topics::is_broker_topic;
 
 enum AllowedValues {
@@ -144,7 +144,7 @@ impl Change {
                 })
             } else {
                 let group = cx.admin.full_group(&address.addr, name).await?;
-                group.as_ref().map(of_group)
+                group.as_ref().map(settings_of_group)
             })
         });
         let mut masters = Vec::new();

@@ -8,7 +8,7 @@ use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::timers::waiting;
+use crate::queries::timers::fetch_timed_messages;
 
 const MAX_LISTED: usize = 50;
 
@@ -26,10 +26,11 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         return Ok(Page::new("/topics", "Timed messages", body));
     }
     let key_filter = Some(key).filter(|key| !key.is_empty());
-    let (messages, failures) = match waiting(&site.cx, topic, key_filter, MAX_LISTED + 1).await {
-        Ok(found) => found,
-        Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
-    };
+    let (messages, failures) =
+        match fetch_timed_messages(&site.cx, topic, key_filter, MAX_LISTED + 1).await {
+            Ok(found) => found,
+            Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
+        };
     let table = Table::of(&messages[..messages.len().min(MAX_LISTED)])
         .nowrap("Due", |timer| {
             let link = page_url("/message", &[("topic", topic), ("id", &timer.offset_id)]);

@@ -51,7 +51,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             html! { @if row.total.is_some() { (format!("{:.1}", row.rate())) } }
         })
         .number("Largest lag", |row| row.total.as_ref().map(|_| row.lag))
-        .right_aligned("Lag time", |row| row.slowest.time_text())
+        .right_aligned("Lag time", |row| row.slowest.oldest_age_text())
         .nowrap("Last message", |row| {
             html! { @if let Some(total) = &row.total { (time(total.last_ms)) } }
         });
@@ -62,7 +62,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         label { input type="checkbox" name="all" value="1" checked[with_system_topics]; " with system topics" }
     };
     let body = html! {
-        @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.sentence()) } }
+        @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.summary_text()) } }
         (name_search("/topics", fields, "Topic name", system_topics_checkbox))
         div.actions { span { (count(summaries.len() as i64, "topic")) } (sort_links) a.button href="/create-topic" { "Create a topic" } }
         @if page_rows.is_empty() { (empty("No topic found.")) } @else { (table) }

@@ -39,8 +39,8 @@ pub(crate) async fn handle(
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
     // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
-    let dead_letters = DeadLetters::of(cx, group).await?;
-    let (progress, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());
+    let dead_letters = DeadLetters::fetch(cx, group).await?;
+    let (progress, mut count, mut failures) = (dead_letters.progress_bar(), 0, Vec::new());
     for dlq in &dead_letters.queues {
         let done = handle_queue(cx, dlq, (group, selection, action), &progress, &mut count);
         failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
@@ -55,7 +55,7 @@ pub(crate) async fn handle(
     let dry_run_has_matches = !cx.admin.planned().is_empty();
     if count == 0 && !dry_run_has_matches && !selection.is_all() && dead_letters.failures.is_empty()
     {
-        return Err(dead_letters.none_matches(group));
+        return Err(dead_letters.no_match_error(group));
     }
     let remaining = dead_letters.count() - count;
 
@@ -129,7 +129,7 @@ pub(crate) async fn send_again(
 ) -> Result<(), Failure> {
     let offset = letter.queue_offset();
     // Search the brokers for the message, because the address stored in it may be that of a former master.
-    for dlq in DeadLetters::of(cx, group).await?.queues {
+    for dlq in DeadLetters::fetch(cx, group).await?.queues {
         if !dlq.unhandled.iter().any(|range| range.contains(&offset)) {
             continue;
         }

@@ -9,7 +9,7 @@ use minimq_protocol::body::Attributes;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::queries::by_name::{Entry, find};
+use crate::queries::by_name::{NamedConfig, find};
 
 /// A topic or group as the masters have it before a change.
 pub(super) struct Copies<T> {
@@ -21,7 +21,7 @@ pub(super) struct Copies<T> {
     is_complete: bool,
 }
 
-impl<T: Entry> Copies<T> {
+impl<T: NamedConfig> Copies<T> {
     pub(super) async fn read(cx: &Context, targets: &[String], name: &str) -> Self {
         let answers = cx
             .map_concurrently(targets, |addr| find::<T>(cx, addr, name))

@@ -15,34 +15,35 @@ use super::answers::{is_unsupported_request, refusal};
 use crate::connection::context::Context;
 use crate::failure::cause::is_denied;
 
-pub(crate) trait Entry: FromValue {
+/// The configuration of a topic or of a consumer group.
+pub(crate) trait NamedConfig: FromValue {
     /// The response code for a name that the broker does not have.
     const NOT_FOUND: i32;
 
     async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error>;
-    fn request(name: &str) -> Command;
+    fn get_request(name: &str) -> Command;
 }
 
-impl Entry for FullTopic {
+impl NamedConfig for FullTopic {
     const NOT_FOUND: i32 = response::TOPIC_NOT_EXIST;
 
     async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
         Ok(cx.admin.full_topics(addr).await?.topic_config_table)
     }
 
-    fn request(topic: &str) -> Command {
+    fn get_request(topic: &str) -> Command {
         Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
     }
 }
 
-impl Entry for FullGroup {
+impl NamedConfig for FullGroup {
     const NOT_FOUND: i32 = response::SUBSCRIPTION_GROUP_NOT_EXIST;
 
     async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
         Ok(cx.admin.full_groups(addr).await?.subscription_group_table)
     }
 
-    fn request(group: &str) -> Command {
+    fn get_request(group: &str) -> Command {
         Command::request_with(
             request::GET_SUBSCRIPTIONGROUP_CONFIG,
             &GetSubscriptionGroupConfigRequest { group },
@@ -50,7 +51,7 @@ impl Entry for FullGroup {
     }
 }
 
-pub(crate) async fn find<T: Entry>(
+pub(crate) async fn find<T: NamedConfig>(
     cx: &Context,
     addr: &str,
     name: &str,
@@ -68,8 +69,8 @@ pub(crate) async fn find<T: Entry>(
     }
 }
 
-/// Whether a lookup by name is safe. A RocketMQ broker may create a group when it is asked for one; such a broker is
-/// recognized by not supporting the quota request.
+/// Whether a lookup by name is free of side effects. It is at a mini-MQ broker, but an Apache RocketMQ broker may
+/// create the group that it is asked for. The quota request tells the two apart, since only mini-MQ supports it.
 async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {
         Ok(_) => Ok(true),
@@ -78,8 +79,8 @@ async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     }
 }
 
-/// The broker's list, together with those of `names` that it leaves out.
-pub(crate) async fn list_with<T: Entry>(
+/// Returns the broker's list, after looking up and adding each of `names` that the list omits.
+pub(crate) async fn list_including<T: NamedConfig>(
     cx: &Context,
     addr: &str,
     names: impl IntoIterator<Item = &str>,
@@ -102,8 +103,8 @@ pub(crate) async fn list_with<T: Entry>(
     Ok(entries)
 }
 
-async fn get<T: Entry>(cx: &Context, addr: &str, name: &str) -> Result<Option<T>, Error> {
-    let answer = cx.admin.raw(addr, T::request(name)).await?;
+async fn get<T: NamedConfig>(cx: &Context, addr: &str, name: &str) -> Result<Option<T>, Error> {
+    let answer = cx.admin.raw(addr, T::get_request(name)).await?;
     match answer.code {
         response::SUCCESS => {
             json::decode(&answer.body)

@@ -4,11 +4,11 @@
 use minimq_client::Error;
 
 use super::by_name::find;
-use super::settings::{Settings, of_group, of_topic};
+use super::settings::{Settings, of_topic, settings_of_group};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Settings that are omitted, because `--set` cannot change them.
+/// Settings that are omitted, because the user cannot change them with the `--set KEY=VALUE` option.
 const HIDDEN: [&str; 2] = ["topicSysFlag", "groupSysFlag"];
 
 #[derive(Clone, Copy)]
@@ -17,7 +17,7 @@ pub(crate) enum Kind {
     Group,
 }
 
-pub(crate) struct SetSettings {
+pub(crate) struct BrokerSetSettings {
     pub(crate) addr: String,
     /// The set's name, or the address if no name server knows it.
     pub(crate) broker: String,
@@ -26,7 +26,7 @@ pub(crate) struct SetSettings {
 
 pub(crate) struct SettingsBySet {
     /// The sets that have the topic or group.
-    pub(crate) sets: Vec<SetSettings>,
+    pub(crate) sets: Vec<BrokerSetSettings>,
     pub(crate) failures: Vec<String>,
 }
 
@@ -38,6 +38,7 @@ impl Kind {
         }
     }
 
+    /// The settings of the topic or group `name` at one broker, or `None` if it does not exist there.
     async fn settings_at(
         self,
         cx: &Context,
@@ -46,7 +47,7 @@ impl Kind {
     ) -> Result<Option<Settings>, Error> {
         let mut settings = match self {
             Self::Topic => find(cx, addr, name).await?.as_ref().map(of_topic),
-            Self::Group => find(cx, addr, name).await?.as_ref().map(of_group),
+            Self::Group => find(cx, addr, name).await?.as_ref().map(settings_of_group),
         };
         if let Some(settings) = &mut settings {
             settings.retain(|key, _| !HIDDEN.contains(&key.as_str()));
@@ -71,6 +72,7 @@ impl Kind {
         })
     }
 
+    /// Reads the settings from each of `masters`, and overlays those from the name servers.
     pub(crate) async fn settings(
         self,
         cx: &Context,
@@ -78,19 +80,22 @@ impl Kind {
         masters: &[String],
     ) -> Result<SettingsBySet, Failure> {
         let brokers = cx.list_brokers(None).await?;
-        let (done, failures) = cx
+        let (answers, failures) = cx
             .fan_out(masters, |addr| self.settings_at(cx, addr, name))
             .await?;
-        let of_name_servers = self.settings_at_name_servers(cx, name).await?;
-        let sets = done.into_iter().filter_map(|(addr, values)| {
-            Some(SetSettings {
+        let name_server_settings = self.settings_at_name_servers(cx, name).await?;
+        let sets = answers.into_iter().filter_map(|(addr, values)| {
+            Some(BrokerSetSettings {
                 addr: addr.to_owned(),
                 broker: brokers
                     .iter()
                     .find(|broker| broker.addr == addr)
                     .map_or(addr, |broker| &broker.broker_name)
                     .to_owned(),
-                values: values?.into_iter().chain(of_name_servers.clone()).collect(),
+                values: values?
+                    .into_iter()
+                    .chain(name_server_settings.clone())
+                    .collect(),
             })
         });
         Ok(SettingsBySet {
@@ -100,7 +105,7 @@ impl Kind {
     }
 
     /// Like [`settings`](Self::settings), but fails if no master has the topic or group.
-    pub(crate) async fn existing(
+    pub(crate) async fn required_settings(
         self,
         cx: &Context,
         name: &str,
@@ -114,6 +119,7 @@ impl Kind {
         let failure = Failure::NotFound(format!(
             "there is no {noun} {name}; `mqadmin {noun} list` shows the {noun}s"
         ));
+        // If some master did not answer, the topic or group may still exist there.
         Err(if found.failures.is_empty() {
             failure
         } else {

@@ -1,5 +1,8 @@
 //! Reads a cluster's catalog (the cluster-wide store of settings at the name servers), and how far each broker set (a
 //! master and its slaves) has applied it.
+//!
+//! Each master keeps a copy of the catalog, and reports its *membership* (`standing` in the protocol): for example
+//! `Member` if it follows the catalog, or `Lost` if the name servers no longer have the catalog that it followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,15 +62,17 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
         )
     });
     let mut reports = BTreeMap::from_iter(answers.await);
-    // Take the sets' states from the best copy of the catalog: that of a master which follows it, with the highest
+    // Take the sets' states from the best copy of the catalog: prefer masters that follow the catalog, then the highest
     // revision.
-    let newest = reports.values().flatten().max_by_key(|report| {
+    let best_report = reports.values().flatten().max_by_key(|report| {
         (
             report.standing == CatalogMembership::Member,
             revision(report),
         )
     });
-    let entries = newest.map(|report| report.sets.clone()).unwrap_or_default();
+    let entries = best_report
+        .map(|report| report.sets.clone())
+        .unwrap_or_default();
     let names = info
         .cluster_addr_table
         .get(cluster)
@@ -86,7 +91,8 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
     Ok(statuses.collect())
 }
 
-/// The revision that the broker has applied. It may belong to an earlier catalog than the current one.
+/// The revision that the broker has applied. If the catalog has been recreated, this may still be a revision of the old
+/// one.
 pub(crate) fn revision(report: &MembershipReport) -> Option<i64> {
     report.applied.as_ref().map(|version| version.revision)
 }
@@ -108,6 +114,8 @@ impl SetStatus {
             .is_ok_and(|report| report.standing == CatalogMembership::Lost)
     }
 
+    /// Describes the set's problems, including the catalog entries that it could not apply yet ("pending"). A retired
+    /// set is allowed to be unreachable.
     pub(crate) fn problems(&self) -> Vec<String> {
         match &self.report {
             Ok(report) => {

@@ -145,9 +145,9 @@ async fn read_queue(
     })
 }
 
-/// Fails for an unknown group. A group that has never had a member has no route, so the masters' settings are checked
-/// too.
-async fn check_group(cx: &Context, group: &str) -> Result<(), Failure> {
+/// Fails for an unknown group. Groups are normally found through the name servers' routes, but a group that has never
+/// had a member is in no route, so the masters' group tables are checked too.
+async fn check_group_exists(cx: &Context, group: &str) -> Result<(), Failure> {
     let Err(error) = cx.admin.brokers_of_group(group).await else {
         return Ok(());
     };
@@ -167,11 +167,11 @@ pub(crate) struct DeadLetters {
 }
 
 impl DeadLetters {
-    pub(crate) async fn of(cx: &Context, group: &str) -> Result<Self, Failure> {
+    pub(crate) async fn fetch(cx: &Context, group: &str) -> Result<Self, Failure> {
         let brokers = match cx.admin.brokers_of(&name::dlq_topic(group)).await {
             // The topic is created with the first dead letter.
             Err(Error::TopicNotFound { .. }) => {
-                check_group(cx, group).await?;
+                check_group_exists(cx, group).await?;
                 Vec::new()
             }
             other => other?,
@@ -204,7 +204,7 @@ impl DeadLetters {
 
     /// Counts the dead letters that match the selection.
     #[cfg(feature = "console")]
-    pub(crate) async fn count_of(
+    pub(crate) async fn count_selected(
         &self,
         cx: &Context,
         selection: &Selection,
@@ -244,29 +244,32 @@ impl DeadLetters {
         Ok(letters.into_iter().map(|(_, kept)| kept).collect())
     }
 
-    pub(crate) fn none_matches(&self, group: &str) -> Failure {
+    pub(crate) fn no_match_error(&self, group: &str) -> Failure {
         Failure::NotFound(format!(
             "group {group} has {}, and none matches: `mqadmin dlq list {group}` shows them",
             text::count(self.count(), "dead letter")
         ))
     }
 
-    pub(crate) fn bar(&self) -> ProgressBar {
+    pub(crate) fn progress_bar(&self) -> ProgressBar {
         let bar = terminal::bar("{bar:40} {human_pos} of {human_len} dead letters, {eta} left");
         bar.set_length(self.count() as u64);
         bar
     }
 }
 
-/// The groups that have dead letters with their number, the largest first, and a line for each problem.
-pub(crate) async fn counts(cx: &Context) -> Result<(Vec<(String, i64)>, Vec<String>), Failure> {
+/// Returns each group that has dead letters with their count, the largest first, and error messages for what could not
+/// be read.
+pub(crate) async fn counts_by_group(
+    cx: &Context,
+) -> Result<(Vec<(String, i64)>, Vec<String>), Failure> {
     let topics = cx.admin.topics().await?;
     let groups = topics
         .iter()
         .filter_map(|topic| name::group_of_dlq_topic(topic));
     let groups: Vec<&str> = groups.collect();
     let answers = cx
-        .map_concurrently(&groups, |group| DeadLetters::of(cx, group))
+        .map_concurrently(&groups, |group| DeadLetters::fetch(cx, group))
         .await;
     let (mut counts, mut failures) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(answers) {

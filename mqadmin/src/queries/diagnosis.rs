@@ -1,5 +1,8 @@
 //! The cluster diagnosis, used by `mqadmin` and the web console. It runs the checks of the submodules, and returns a
 //! `Finding` for each problem: what is wrong, why that matters, and what to do.
+//!
+//! Each submodule checks one subject, usually in a function `examine`. `drift` finds settings that differ between
+//! masters, `deployed` checks deployed filters, and `causes` separates root causes from their symptoms.
 
 mod archive;
 mod catalog;
@@ -59,7 +62,7 @@ pub(crate) struct Finding {
     pub(crate) remedy: String,
     /// The message that blocks a queue of the group.
     pub(crate) blocker: Option<Blocker>,
-    /// Whether the finding comes from `server_findings`.
+    /// Whether the finding is about the state of a server, as found by `server_findings`.
     pub(crate) is_server_finding: bool,
 }
 
@@ -83,7 +86,7 @@ impl Finding {
 pub(crate) struct Diagnosis {
     pub(crate) state: ClusterState,
     /// The number of registered brokers.
-    pub(crate) brokers: usize,
+    pub(crate) broker_count: usize,
     /// Sorted by severity, the worst first.
     pub(crate) findings: Vec<Finding>,
     /// What could not be examined.
@@ -131,19 +134,19 @@ fn finding(
 
 /// From when on something counts as a problem, in seconds.
 #[derive(Args, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct Thresholds {
     /// How far clocks may differ, such as 5s
-    #[arg(long, default_value_t = Limits::DEFAULT.clock, value_parser = whole_seconds::<86_400>)]
+    #[arg(long, default_value_t = Thresholds::DEFAULT.clock, value_parser = whole_seconds::<86_400>)]
     clock: u64,
     /// How soon a member that holds messages has to finish one
-    #[arg(long, default_value_t = Limits::DEFAULT.stuck, value_parser = whole_seconds::<3_600>)]
+    #[arg(long, default_value_t = Thresholds::DEFAULT.stuck, value_parser = whole_seconds::<3_600>)]
     stuck: u64,
     /// How long a group's oldest message may wait
-    #[arg(long, default_value_t = Limits::DEFAULT.late, value_parser = whole_seconds::<86_400>)]
+    #[arg(long, default_value_t = Thresholds::DEFAULT.late, value_parser = whole_seconds::<86_400>)]
     late: u64,
 }
 
-impl Limits {
+impl Thresholds {
     pub(crate) const DEFAULT: Self = Self {
         clock: MAX_CLOCK_SKEW_S.unsigned_abs(),
         stuck: 10,
@@ -160,23 +163,23 @@ fn whole_seconds<const MAX: u64>(text: &str) -> Result<u64, WrongValue> {
 pub(crate) async fn diagnose_cluster(
     cx: &Context,
     cluster: Option<&str>,
-    limits: Limits,
+    thresholds: Thresholds,
 ) -> Result<Diagnosis, Failure> {
     let state = ClusterState::read(cx, cluster).await?;
     let mut found = server_findings(&state);
     // Check each registered broker that answers.
     let mut nodes = state.registered();
     let addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
-    nodes.retain(|node| node.broker_answers());
+    nodes.retain(|node| node.is_broker_reachable());
     for node in &nodes {
-        check_stats(node, limits, &mut found);
+        check_stats(node, thresholds, &mut found);
     }
     found.extend(state.filter_servers.iter().flat_map(failing_filters));
     member_keys::examine(&nodes, &mut found);
-    let alive = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
-    replicas::accounts(cx, &alive, state.layout, &mut found).await;
-    check_records_and_subscriptions(cx, &alive, &mut found).await;
-    quotas::examine(cx, &alive, &addresses, &mut found).await;
+    let responding = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
+    replicas::check_accounts(cx, &responding, state.layout, &mut found).await;
+    check_records_and_subscriptions(cx, &responding, &mut found).await;
+    quotas::examine(cx, &responding, &addresses, &mut found).await;
     // Check each catalog (a cluster's shared settings), which the name servers serve only while they have a majority.
     for view in &state.topology.catalogs {
         if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
@@ -184,7 +187,7 @@ pub(crate) async fn diagnose_cluster(
         }
     }
     // Check and compare the settings of the masters, which have broker id 0.
-    let masters = Vec::from_iter(alive.iter().filter(|address| address.id == 0));
+    let masters = Vec::from_iter(responding.iter().filter(|address| address.id == 0));
     let masters = cx
         .map_concurrently(&masters, |address| Master::read(cx, address))
         .await;
@@ -198,7 +201,7 @@ pub(crate) async fn diagnose_cluster(
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
-        match groups::examine(cx, &masters, limits, &mut found).await {
+        match groups::examine(cx, &masters, thresholds, &mut found).await {
             // What was found so far is still worth showing.
             Err(failure) if failure.is_denied() || failure.is_unanswered() => {
                 vec![failure.describe()]
@@ -211,7 +214,7 @@ pub(crate) async fn diagnose_cluster(
     findings
         .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));
     Ok(Diagnosis {
-        brokers: addresses.len(),
+        broker_count: addresses.len(),
         state,
         findings,
         failures,
@@ -257,18 +260,22 @@ fn check_unread_queues(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
 }
 
 /// Finds what a broker's statistics say about its clock, its topics and its clients.
-fn check_stats(node: &Node, limits: Limits, findings: &mut Vec<Finding>) {
+fn check_stats(node: &Node, thresholds: Thresholds, findings: &mut Vec<Finding>) {
     let Ok(stats) = &node.broker.stats else {
         return;
     };
     let set = &node.broker.address.broker_name;
-    findings.extend(clocks::examine(node, limits.clock));
+    findings.extend(clocks::examine(node, thresholds.clock));
     dedup::short_windows(&node.title(), stats, findings);
-    findings.extend(losses::listed_in(set, stats).iter().map(lost_messages));
+    findings.extend(
+        losses::listed_in(set, stats)
+            .iter()
+            .map(lost_messages_finding),
+    );
     transactions::examine(set, stats, findings);
 }
 
-fn lost_messages(loss: &losses::Loss) -> Finding {
+fn lost_messages_finding(loss: &losses::Loss) -> Finding {
     finding(
         Severity::Warning,
         "messages lost",
@@ -296,17 +303,17 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
 /// these.
 async fn check_records_and_subscriptions(
     cx: &Context,
-    alive: &[&BrokerAddress],
+    responding: &[&BrokerAddress],
     findings: &mut Vec<Finding>,
 ) {
     let answers = cx
-        .map_concurrently(alive, |address| async {
+        .map_concurrently(responding, |address| async {
             let corrupt = cx.admin.damaged_records(&address.addr).await;
             let mixed = cx.admin.mixed_subscriptions(&address.addr).await;
             (corrupt, mixed)
         })
         .await;
-    for (address, (corrupt, mixed)) in alive.iter().zip(answers) {
+    for (address, (corrupt, mixed)) in responding.iter().zip(answers) {
         if let Ok(corrupt) = corrupt
             && !corrupt.records.is_empty()
         {

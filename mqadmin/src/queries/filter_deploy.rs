@@ -12,7 +12,8 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
 
-/// An attachment's parameters as `name=value` pairs. Empty for an expression, which [`FilterAttachment::filter`] shows.
+/// An attachment's parameters as `name=value` pairs. Empty if the filter is an expression; [`FilterAttachment::filter`]
+/// gives its text.
 pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
     if attachment.expression().is_some() {
         return String::new();
@@ -23,39 +24,41 @@ pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
 }
 
 /// An error message for each broker whose request failed.
-pub(crate) fn missed(brokers: &[(String, Error)]) -> Vec<String> {
+pub(crate) fn broker_error_lines(brokers: &[(String, Error)]) -> Vec<String> {
     let line = |(name, error): &(String, Error)| Failure::describe_error_at(name, error);
     brokers.iter().map(line).collect()
 }
 
-/// A version, with all brokers that have the same module for it.
+/// One version of a deployed filter, with all brokers that have the same module under that version.
 pub(crate) struct Version<'v> {
     pub(crate) version: &'v FilterVersion,
     pub(crate) brokers: Vec<&'v str>,
     /// The attachments that use this version, each as `TOPIC@GROUP`.
-    pub(crate) users: Vec<String>,
+    pub(crate) used_by: Vec<String>,
 }
 
 pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
     let mut found = BTreeMap::new();
     for broker in &all.brokers {
         for version in &broker.filters.versions {
-            let (brokers, users) = (Vec::new(), Vec::new());
+            let (brokers, used_by) = (Vec::new(), Vec::new());
             let entry = found.entry((&version.name, version.version, &version.hash));
             entry
                 .or_insert(Version {
                     version,
                     brokers,
-                    users,
+                    used_by,
                 })
                 .brokers
                 .push(&broker.broker_name);
         }
         for AttachedFilter { attachment, .. } in &broker.filters.attached {
-            let user = format!("{}@{}", attachment.topic, attachment.group);
+            let topic_at_group = format!("{}@{}", attachment.topic, attachment.group);
             let version = found.get_mut(&(&attachment.name, attachment.version, &attachment.hash));
-            if let Some(version) = version.filter(|version| !version.users.contains(&user)) {
-                version.users.push(user);
+            if let Some(version) =
+                version.filter(|version| !version.used_by.contains(&topic_at_group))
+            {
+                version.used_by.push(topic_at_group);
             }
         }
     }
@@ -64,6 +67,7 @@ pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
 
 /// An attachment, with all brokers that have an identical one. Its counters are summed over these brokers.
 pub(crate) struct Attachment {
+    /// The attachment's settings, with the summed counters.
     pub(crate) totals: AttachedFilter,
     pub(crate) brokers: Vec<String>,
 }
@@ -111,7 +115,7 @@ pub(crate) async fn attachments_of(cx: &Context, group: &str) -> Result<Vec<Atta
 }
 
 impl Attachment {
-    /// A line for each kind of mismatch that the attachment's expression has met in messages.
+    /// A line for each kind of type mismatch: a value in a message that the attachment's expression could not compare.
     pub(crate) fn mismatch_lines(&self) -> impl Iterator<Item = String> {
         let FilterAttachment { group, topic, .. } = &self.totals.attachment;
         self.totals.mismatches.descriptions().map(move |sentence| {
@@ -140,15 +144,15 @@ impl Attachment {
                 cx.admin
                     .attached_filter(&broker.addr, &attachment.group, &attachment.topic);
             let found = found.await?.unwrap_or_default();
-            let named = |mut entry: FilterNote| {
+            let prefix_with_broker = |mut entry: FilterNote| {
                 entry.text = text::one_line(
                     &format!("{}: {}", broker.broker_name, entry.text),
                     usize::MAX,
                 );
                 entry
             };
-            failures.extend(found.failures.into_iter().map(named));
-            log.extend(found.log.into_iter().map(named));
+            failures.extend(found.failures.into_iter().map(prefix_with_broker));
+            log.extend(found.log.into_iter().map(prefix_with_broker));
         }
         failures.sort_by_key(|entry| entry.timestamp);
         log.sort_by_key(|entry| entry.timestamp);

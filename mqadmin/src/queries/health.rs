@@ -33,6 +33,7 @@ impl Health {
                 stats.get(key).map(String::as_str)
             })),
             Err(error) if is_denied(error) => Self::NeedsAccount,
+            // The broker has answered with an error code, so it is reachable.
             Err(error) if error.code().is_some() => {
                 Self::Reported(ProblemList::from_reason(Some(error.to_string())))
             }
@@ -45,7 +46,7 @@ impl Health {
         Self::of_answer(addr, &cx.admin.raw(addr, request).await)
     }
 
-    /// From the fields of a name server's or a filter server's answer.
+    /// Reads the health from the header fields of a name server's or filter server's status answer.
     pub(super) fn of_answer(addr: &str, answer: &Result<Command, Error>) -> Self {
         match answer {
             Ok(answer) if is_denied(&refusal(addr, answer)) => Self::NeedsAccount,
@@ -63,6 +64,7 @@ impl Health {
         }
     }
 
+    /// The terminal colour for this state. `None` if the server is healthy and has no warnings.
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self {
             Self::Reported(_) if self.is_healthy() => {

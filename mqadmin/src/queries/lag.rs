@@ -60,10 +60,11 @@ impl GroupLag {
         self.most_delayed_topic(limit).is_some()
     }
 
-    /// Of the topics in which the group stays behind, the one whose oldest message has waited longest.
+    /// The late topic whose oldest message has waited longest. A topic is late if that message has waited for `limit`,
+    /// and the group will not catch up within another `limit`.
     pub(crate) fn most_delayed_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
         let late = self.topics.iter().filter(|(_, lag)| lag.is_late(limit));
-        late.max_by_key(|(_, lag)| lag.time)
+        late.max_by_key(|(_, lag)| lag.oldest_age)
     }
 
     fn add(&mut self, master: &str, report: GroupReport) {
@@ -95,6 +96,7 @@ pub(crate) async fn read(
     let (reports, failures) = cx
         .fan_out(masters, |addr| async move {
             match minimq_client::internal::group_lags(&cx.admin, addr, query).await {
+                // The broker may not know this request, so compute its report from other requests.
                 Err(error) if may_be_unsupported(&error) => fallback::report(cx, addr, query).await,
                 answer => answer,
             }

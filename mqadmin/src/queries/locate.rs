@@ -19,7 +19,8 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::output::text;
 
-/// Maximum number of group states for which a search runs the attached filter again. Each takes several requests.
+/// To find out whether a group's server-side filter drops a message, the filter is run on it again. That takes several
+/// requests, so a search does it for at most this many pairs of message and group.
 const MAX_FILTER_RUNS: usize = 64;
 
 pub(crate) struct KeySearch<'s> {
@@ -44,7 +45,7 @@ pub(crate) struct KeyMatches {
     pub(crate) messages: Vec<Located>,
     /// Whether older messages may have the key too.
     pub(crate) is_truncated: bool,
-    /// Whether a broker does not know the request.
+    /// Whether some broker does not support the request.
     pub(crate) is_unsupported: bool,
     /// What was not searched.
     pub(crate) unsearched: Vec<String>,
@@ -73,7 +74,7 @@ impl KeySearch<'_> {
             .retain(|located| self.selection.matches(&located.message));
         found.is_truncated |= found.messages.len() > self.max;
         found.messages.truncate(self.max);
-        apply_filters(cx, &mut found.messages).await;
+        mark_filtered_messages(cx, &mut found.messages).await;
         Ok(found)
     }
 }
@@ -88,7 +89,7 @@ pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupS
     let found = ask_each_set(cx, Some(message.record().topic()), &query).await;
     let mut copies = found.unwrap_or_default().messages;
     copies.retain(|copy| copy.message.offset_id() == message.offset_id());
-    apply_filters(cx, &mut copies).await;
+    mark_filtered_messages(cx, &mut copies).await;
     copies
         .pop()
         .map(|copy| copy.location.groups)
@@ -102,7 +103,7 @@ async fn ask_each_set(
     query: &LocateQuery,
 ) -> Result<KeyMatches, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
-    // A master comes before its slaves.
+    // Keep one broker of each set: the first, which is its master if it has one.
     brokers.dedup_by(|a, b| a.broker_name == b.broker_name);
     let addrs = Vec::from_iter(brokers.iter().map(|broker| broker.addr.clone()));
     let (answers, unsearched) = cx
@@ -187,7 +188,7 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
 }
 
 /// Marks the messages that a group's filter drops. Brokers do not record filter results, so the filters are run again.
-async fn apply_filters(cx: &Context, messages: &mut [Located]) {
+async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
     let (mut states, mut trials) = (Vec::new(), Vec::new());
     for Located {
         broker,
@@ -229,7 +230,8 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
     }
 }
 
-/// Runs a group's filter on a message. A waiting message is also blocked if the filter fails at the group's offset.
+/// Runs a group's filter on a message. A filter that fails with an error can block the queue. So for an unconsumed
+/// message, this also checks whether the filter fails on the group's next message.
 async fn run_filter(
     cx: &Context,
     broker: &BrokerAddress,
@@ -265,7 +267,7 @@ async fn blocking_filter(
 }
 
 impl Located {
-    /// Where the message is, in words that follow its topic.
+    /// Describes where the message is, as a phrase to print after its topic's name.
     pub(crate) fn stage_text(&self) -> String {
         let group = self.location.owner.as_deref().unwrap_or_default();
         let stage = match self.location.stage {

@@ -37,6 +37,7 @@ impl BrokerState {
         }
     }
 
+    /// The state of a broker that is no longer registered with the name servers.
     pub(super) fn absent(address: BrokerAddress) -> Self {
         let reason = "the name servers no longer list it";
         Self {
@@ -52,7 +53,7 @@ impl BrokerState {
         self.stat("commitLogMaxOffset")?.parse().ok()
     }
 
-    pub(super) fn measure_lag(&mut self, master_end: Option<i64>) {
+    pub(super) fn set_replication_lag(&mut self, master_end: Option<i64>) {
         self.lag_bytes = master_end
             .zip(self.log_end())
             .map(|(master, slave)| (master - slave).max(0));
@@ -70,7 +71,7 @@ impl BrokerState {
         }
     }
 
-    pub(crate) fn health(&self) -> &'static str {
+    pub(crate) fn health_label(&self) -> &'static str {
         match self.state {
             _ if self.is_disk_full() => "DISK FULL",
             _ if self.state.is_healthy() && self.disk_usage() >= disk::HIGH => "DISK HIGH",
@@ -78,8 +79,8 @@ impl BrokerState {
         }
     }
 
-    /// Whether the broker refuses messages for lack of disk space. If it does not report that, as RocketMQ's do not,
-    /// its usage is compared with a default limit.
+    /// Whether the broker refuses messages for lack of disk space. An Apache RocketMQ broker does not report this, so
+    /// its disk usage is compared with a default limit instead.
     pub(super) fn is_disk_full(&self) -> bool {
         self.stat("diskFull")
             .map_or_else(|| self.disk_usage() >= disk::FULL, |value| value == "true")
@@ -117,7 +118,7 @@ impl BrokerState {
         formatted_cell(value, self.stats.as_ref().map_or("", |_| &text))
     }
 
-    pub(crate) fn rate(&self, key: &str) -> Cell {
+    pub(crate) fn rate_cell(&self, key: &str) -> Cell {
         let rate = (self.stats.as_ref()).map_or(0.0, |table| first_rate(table, key));
         self.stat_cell(rate, format!("{rate:.1}"))
     }
@@ -131,6 +132,8 @@ pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Fail
     Ok(states_of(cx, cx.list_brokers(None).await?).await)
 }
 
+/// Reads the brokers' states, and computes each slave's lag. `addresses` must be grouped by broker name, with the
+/// master (id 0) first.
 pub(crate) async fn states_of(cx: &Context, addresses: Vec<BrokerAddress>) -> Vec<BrokerState> {
     let mut brokers = cx
         .map_concurrently(&addresses, |address| BrokerState::read(cx, address))
@@ -140,14 +143,14 @@ pub(crate) async fn states_of(cx: &Context, addresses: Vec<BrokerAddress>) -> Ve
             && master.address.id == 0
         {
             for slave in slaves {
-                slave.measure_lag(master.log_end());
+                slave.set_replication_lag(master.log_end());
             }
         }
     }
     brokers
 }
 
-/// A filter server.
+/// The state of a filter server: a process that runs message filters for the broker at `broker_addr`.
 pub(crate) struct FilterServerState {
     pub(crate) addr: String,
     pub(crate) broker_addr: String,
@@ -163,11 +166,11 @@ pub(crate) async fn filter_servers(cx: &Context) -> Result<Vec<String>, Failure>
 }
 
 pub(crate) async fn filter_server_states(cx: &Context) -> Vec<FilterServerState> {
-    let mut brokers = BTreeMap::new();
+    let mut broker_by_server = BTreeMap::new();
     for (broker, addrs) in cx.admin.filter_servers().await.unwrap_or_default() {
-        brokers.extend(addrs.into_iter().map(|addr| (addr, broker.clone())));
+        broker_by_server.extend(addrs.into_iter().map(|addr| (addr, broker.clone())));
     }
-    let servers = Vec::from_iter(brokers);
+    let servers = Vec::from_iter(broker_by_server);
     cx.map_concurrently(&servers, async |(addr, broker_addr)| {
         let (state, stats) = tokio::join!(
             Health::of_filter_server(cx, addr),
@@ -202,7 +205,7 @@ mod tests {
             lag_bytes: None,
             time_ms: 0,
         };
-        broker.health()
+        broker.health_label()
     }
 
     #[test]

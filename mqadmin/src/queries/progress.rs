@@ -41,7 +41,7 @@ pub(crate) async fn group_stats(
     Ok(all)
 }
 
-/// The owners of queues, as far as members report them.
+/// The client id of the member that consumes each queue. Members that do not answer are left out.
 pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, String> {
     let ids = cx.admin.consumer_ids(group, None).await;
     let ids = ids.unwrap_or_default();
@@ -67,29 +67,28 @@ pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {
 /// A member's client library, ordered from old to new.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClientSoftware {
-    /// The protocol's version number.
-    number: i32,
+    protocol_version: i32,
     /// The numeric parts of `version`, so that 1.10 sorts after 1.9.
-    parts: Vec<u64>,
+    version_parts: Vec<u64>,
     pub(crate) language: String,
     pub(crate) version: String,
 }
 
-/// A group with the reports of all brokers.
+/// A group's members and lag, merged from all masters.
 #[derive(Default)]
 pub(crate) struct GroupProgress {
     pub(crate) group: String,
     pub(crate) clients: BTreeSet<String>,
     /// The members' connections, by the address of the master that has them.
     pub(crate) connections: BTreeMap<String, Vec<Connection>>,
-    pub(crate) newest: Option<ClientSoftware>,
+    pub(crate) newest_client: Option<ClientSoftware>,
     pub(crate) consume_type: Option<ConsumeType>,
     pub(crate) model: Option<MessageModel>,
     pub(crate) tps: f64,
-    /// The lag in messages, which RocketMQ calls "diff".
-    pub(crate) diff: i64,
+    pub(crate) lag_messages: i64,
     pub(crate) queues: usize,
     pub(crate) topics: BTreeSet<String>,
+    /// The complete lag statistics. `tps`, `lag_messages` and `queues` are copied from here.
     pub(crate) lag: Lag,
 }
 
@@ -99,7 +98,7 @@ impl GroupProgress {
             group: group.group.clone(),
             clients: group.members.clone(),
             tps: group.total.delivery_rate,
-            diff: group.total.messages,
+            lag_messages: group.total.messages,
             queues: group.total.queues,
             topics: group.topics.keys().cloned().collect(),
             lag: group.total,
@@ -113,18 +112,18 @@ impl GroupProgress {
         for member in &members.connection_set {
             let version = members.extras.of(member);
             let software = ClientSoftware {
-                number: member.version,
-                parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
+                protocol_version: member.version,
+                version_parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
                 language: member.language.clone().unwrap_or_default(),
                 version,
             };
-            self.newest = self.newest.take().max(Some(software));
+            self.newest_client = self.newest_client.take().max(Some(software));
         }
         self.consume_type = self.consume_type.or(members.consume_type);
         self.model = self.model.or(members.message_model);
     }
 
-    pub(crate) fn kind(&self) -> &'static str {
+    pub(crate) fn consume_type_label(&self) -> &'static str {
         match self.consume_type {
             Some(ConsumeType::ConsumeActively) => "PULL",
             Some(ConsumeType::ConsumePop) => "POP",
@@ -134,8 +133,8 @@ impl GroupProgress {
     }
 }
 
-/// All groups of all masters, and what could not be read. Each master is asked only for its own groups, which needs
-/// no routes.
+/// Returns the progress of all groups, and an error message for each read that failed. Asks each master for its own
+/// groups, so no topic routes are needed.
 pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     let masters = cx.master_addrs().await?;
     let (lags, mut failures) = lag::read(cx, &masters, Scope::All).await?;

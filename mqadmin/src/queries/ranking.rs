@@ -1,4 +1,5 @@
-//! Collects the size, message rate and consumer lag of topics, and sorts lists of topics or groups by these stats.
+//! Collects the size, message rate and consumer lag of topics from all broker sets (each a master and its slaves), and
+//! sorts lists of topics or groups by these stats.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -72,6 +73,7 @@ impl FromStr for Order {
 pub(crate) struct TopicTotal {
     pub(crate) queues: usize,
     pub(crate) messages: i64,
+    /// The store time of the newest message.
     pub(crate) last_ms: i64,
     /// Estimated bytes of the readable messages on disk. `None` if a broker does not report them.
     pub(crate) bytes: Option<u64>,
@@ -84,18 +86,19 @@ pub(crate) struct TopicTotal {
 impl TopicTotal {
     pub(crate) fn of(stats: &TopicStatsTable) -> Self {
         let queues = || stats.offset_table.values();
-        let held = queues().map(|queue| queue.max_offset.saturating_sub(queue.min_offset));
+        let message_counts =
+            queues().map(|queue| queue.max_offset.saturating_sub(queue.min_offset));
         let times = queues().map(|queue| queue.last_update_timestamp);
         Self {
             queues: queues().count(),
-            messages: held.fold(0, i64::saturating_add),
+            messages: message_counts.fold(0, i64::saturating_add),
             last_ms: times.max().unwrap_or(0),
             ..Self::default()
         }
     }
 
-    /// A topic at one broker.
-    pub(crate) async fn at(cx: &Context, addr: &str, topic: &str) -> Result<Self, Error> {
+    /// Fetches a topic's stats from one broker. Falls back to RocketMQ's request, which reports no bytes or rate.
+    pub(crate) async fn fetch(cx: &Context, addr: &str, topic: &str) -> Result<Self, Error> {
         let mut query = UsageQuery::default();
         query.topic = Some(topic.to_owned());
         let usage = match minimq_client::internal::topic_usage(&cx.admin, addr, &query).await {
@@ -166,7 +169,7 @@ impl TopicSummary<'_> {
     }
 }
 
-/// The lags of each topic's groups.
+/// The lags of each topic's groups, and the errors of failed requests.
 async fn lags(
     cx: &Context,
     topics: &[String],
@@ -192,7 +195,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     let mut query = UsageQuery::default();
     // The query takes one topic, or none for all.
     query.topic = topics.first().filter(|_| topics.len() == 1).cloned();
-    // The master comes first. A set without one is read from a slave.
+    // Keep one broker of each set. The list is sorted by id, so that is the master if there is one.
     let mut sets = cx.list_brokers(None).await?;
     sets.dedup_by(|next, first| next.broker_name == first.broker_name);
     let answers = cx
@@ -218,7 +221,8 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             }
         }
     }
-    // The topic list includes the names of clusters, for which no broker needs to have a topic. They count as empty.
+    // Name servers also list cluster and broker names as topics, which no broker may actually have. Show those as empty
+    // instead of unknown.
     for topic in topics.iter().filter(|topic| is_broker_topic(topic, &sets)) {
         totals.entry(topic.clone()).or_default();
     }
@@ -310,7 +314,7 @@ pub(crate) async fn topics<'t>(
             total,
             lag: lags().map(|lag| lag.messages).fold(0, i64::max),
             slowest: lags()
-                .max_by_key(|lag| (lag.waiting > 0, lag.time))
+                .max_by_key(|lag| (lag.waiting > 0, lag.oldest_age))
                 .unwrap_or_default(),
         }
     }));

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::options::period::TimeRange;
 
 /// The number of messages in one pull.
-const BATCH: i32 = 32;
+const PULL_BATCH_SIZE: i32 = 32;
 
 /// A range of a queue, and the filter for its messages.
 pub(crate) struct QueueScan<'w> {
@@ -19,9 +19,9 @@ pub(crate) struct QueueScan<'w> {
     pub(crate) from: i64,
     /// The end offset, exclusive.
     pub(crate) to: i64,
-    /// Stored at this time or later, ms.
+    /// Messages stored before this time are skipped. In ms since 1970.
     since_ms: i64,
-    /// Stored before this time, ms.
+    /// The scan ends at the first message stored at or after this time. In ms since 1970.
     until_ms: i64,
 }
 
@@ -74,13 +74,14 @@ impl<'w> QueueScan<'w> {
                     queue: self.queue,
                     expression: self.expression,
                     offset,
-                    max: BATCH,
+                    max: PULL_BATCH_SIZE,
                     hold: std::time::Duration::ZERO,
                     group: self.group,
                 })
                 .await?;
             for message in pulled.messages {
-                // If all messages are older, a search by time returns the last one.
+                // The scan can start too early: if all messages are older than `since_ms`, `search_offset` returns the
+                // offset of the last message.
                 if message.stored_ms() < self.since_ms {
                     continue;
                 }

@@ -24,8 +24,8 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     let mut reasons = Vec::new();
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
-            // The leader's address may lead to another cluster from this machine, so check one that the user has not
-            // given.
+            // The leader's address is valid inside the cluster's network. From this machine, it may reach a different
+            // cluster. Reject it if the user has not given it and the server there knows entirely different brokers.
             Ok(Some(leader)) if !servers.contains(&leader) && have_disjoint_brokers(cx, server, &leader).await => reasons.push(format!(
                 "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
             )),
@@ -39,7 +39,8 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     Err(Failure::Refused(reasons.join("; ")))
 }
 
-/// Whether both name servers know brokers, and have none in common.
+/// Whether both name servers know brokers, but have none in common. Brokers are compared by the fingerprints that
+/// identify them, not by address.
 async fn have_disjoint_brokers(cx: &Context, first: &str, second: &str) -> bool {
     let brokers_at = async |server: &str| {
         let lookup =
@@ -74,8 +75,8 @@ pub(super) async fn elected_sets(
     })
 }
 
-/// Describes the members of elected sets that are not registered. A set without any registered member counts for every
-/// cluster, because nobody knows to which it belongs.
+/// Describes the brokers that belong to a set with elections but are not registered at the name servers. Only a
+/// registration names a set's cluster, so a set without any registered member is reported whatever `cluster` is.
 pub(crate) async fn absent_members(
     cx: &Context,
     cluster: Option<&str>,

@@ -1,6 +1,6 @@
-//! Searches queues for the newest messages that match a `Selection`. The search reads backwards in chunks and keeps
-//! only the newest matches, so its memory use does not depend on the number of messages. It can be resumed from a
-//! cursor.
+//! Searches queues for the newest messages that match a `Selection` (a period and conditions on the content). The
+//! search reads backwards in chunks and keeps only the newest matches, so its memory use does not depend on the number
+//! of messages. It can be resumed from a *cursor*, a text that lists where it stopped in each queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -73,8 +73,9 @@ impl RemainingRange {
     }
 }
 
-/// Writes `broker-a:120.0.7,broker-b:9`: for each queue, by id, the offset below which the search goes on.
-fn write_resume(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
+/// Formats a cursor, such as `broker-a:120.0.7,broker-b:9`: for each queue, by id, the offset below which the search
+/// continues.
+fn format_cursor(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     let mut brokers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let pairs = queues.iter().zip(ranges);
     for (queue, range) in pairs.filter(|(_, range)| range.to > range.from) {
@@ -91,7 +92,7 @@ fn write_resume(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     parts.collect::<Vec<_>>().join(",")
 }
 
-fn read_resume(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
+fn parse_cursor(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
     let end = |text: &str| match text {
         "end" => Some(UNKNOWN_END),
         _ => text.parse().ok().filter(|end| *end >= 0),
@@ -113,29 +114,29 @@ impl Search<'_> {
         cx: &Context,
         failures: &mut Vec<Failure>,
     ) -> Result<Vec<RemainingRange>, Failure> {
-        let resume = read_resume(self.resume).ok_or_else(|| {
+        let cursor = parse_cursor(self.resume).ok_or_else(|| {
             Failure::Usage(format!(
                 "\"{}\" is not a place to resume at: give the one that the last search has shown",
                 self.resume
             ))
         })?;
         let is_known = |name: &str| self.queues.iter().any(|queue| queue.broker_name == name);
-        if let Some(broker) = resume.keys().find(|name| !is_known(name)) {
+        if let Some(broker) = cursor.keys().find(|name| !is_known(name)) {
             return Err(Failure::NotFound(format!(
                 "the search cannot resume, because broker {broker} has no queue of the topic now: wait until it is back, or search anew"
             )));
         }
         // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, which 0
         // stands for.
-        let end_of = |queue: &MessageQueue| match resume.get(&*queue.broker_name) {
-            None if resume.is_empty() => UNKNOWN_END,
+        let end_of = |queue: &MessageQueue| match cursor.get(&*queue.broker_name) {
+            None if cursor.is_empty() => UNKNOWN_END,
             None => 0,
             Some(ends) => ends.get(queue.queue_id as usize).copied().unwrap_or(0),
         };
         let offsets = cx
             .map_concurrently(self.queues, async |queue| match end_of(queue) {
                 0 => Ok((0, 0)),
-                _ => self.selection.offsets(cx, queue).await,
+                _ => self.selection.offset_range(cx, queue).await,
             })
             .await;
         let ranges = self.queues.iter().zip(offsets).map(|(queue, offsets)| {
@@ -152,9 +153,9 @@ impl Search<'_> {
         Ok(ranges.collect())
     }
 
-    /// The last `max + 1` matches of a chunk, each with its store time and offset. The extra match shows that there are
-    /// more.
-    async fn read<T>(
+    /// The last `max + 1` matches in the offset range `chunk`, as (store time, queue offset, extracted value). The
+    /// extra match shows that there are more than `max`.
+    async fn read_chunk<T>(
         &self,
         cx: &Context,
         queue: &MessageQueue,
@@ -162,7 +163,7 @@ impl Search<'_> {
         extract: impl Fn(Delivery) -> T,
     ) -> Result<VecDeque<(i64, i64, T)>, Failure> {
         let mut matches = VecDeque::new();
-        let each = |message: Delivery| {
+        let on_match = |message: Delivery| {
             if matches.len() > self.max {
                 matches.pop_front();
             }
@@ -173,12 +174,13 @@ impl Search<'_> {
             ));
             Ok(true)
         };
-        self.selection.scan(cx, queue, chunk, each).await?;
+        self.selection.scan(cx, queue, chunk, on_match).await?;
         Ok(matches)
     }
 
-    /// Runs the search, converting each match with `extract`. After each round, `should_continue` gets the number of
-    /// messages examined and the maximum that will be; if it returns false, the search stops as at its limit.
+    /// Runs the search, converting each match with `extract`. After each round, it calls
+    /// `should_continue(examined, total)` with the numbers of messages examined so far and to be examined at most. If
+    /// that returns false, the search stops with `Stop::Limit`.
     pub(crate) async fn run<T>(
         &self,
         cx: &Context,
@@ -197,7 +199,7 @@ impl Search<'_> {
             for chunks in round.chunks(MAX_CONCURRENT_CHUNKS) {
                 let answers = cx
                     .map_concurrently(chunks, |(index, chunk)| {
-                        self.read(cx, &self.queues[*index], *chunk, &extract)
+                        self.read_chunk(cx, &self.queues[*index], *chunk, &extract)
                     })
                     .await;
                 for (&(index, (from, to)), answer) in chunks.iter().zip(answers) {
@@ -252,7 +254,7 @@ impl Search<'_> {
             stop: [Stop::Limit, Stop::Max, Stop::Error]
                 .into_iter()
                 .find(|stop| stops.contains(stop)),
-            resume: write_resume(self.queues, &ranges),
+            resume: format_cursor(self.queues, &ranges),
             errors,
         })
     }
@@ -261,13 +263,15 @@ impl Search<'_> {
 /// The newest unread chunk of each unfinished queue, with the queue's index. Together the chunks have at most `allowed`
 /// messages.
 fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(usize, (i64, i64))> {
-    let open = || {
+    let unfinished = || {
         let all = ranges.iter().enumerate();
         all.filter(|(_, range)| range.stop.is_none() && range.len() > 0)
     };
     // Share `allowed` equally among the queues.
-    let size = size.min(allowed / open().count().max(1) as i64).max(1);
-    open()
+    let size = size
+        .min(allowed / unfinished().count().max(1) as i64)
+        .max(1);
+    unfinished()
         .map_while(|(index, range)| {
             let size = size.min(range.len()).min(allowed);
             allowed -= size;

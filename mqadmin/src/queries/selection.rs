@@ -41,7 +41,7 @@ pub(crate) struct Selection {
     tags: TagExpression,
     sql: Option<String>,
     text: String,
-    condition: Option<WhereEvaluator>,
+    where_filter: Option<WhereEvaluator>,
     has_warned_of_mismatches: Cell<bool>,
     unreadable: RefCell<Option<Unreadable>>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Selection {
 struct Unreadable {
     count: u64,
     /// The id of the first such message, and the error.
-    first: String,
+    first_error: String,
 }
 
 impl Selection {
@@ -75,7 +75,7 @@ impl Selection {
             until_ms: end_ms,
             tags,
             sql: content.sql.clone(),
-            condition: content.condition.as_ref().map(WhereFilter::start),
+            where_filter: content.condition.as_ref().map(WhereFilter::start),
             has_warned_of_mismatches: Cell::new(false),
             unreadable: RefCell::default(),
             text: content.text.as_deref().unwrap_or_default().to_owned(),
@@ -84,7 +84,7 @@ impl Selection {
 
     /// The filter that is sent to the broker, which accepts only one: the SQL expression if there is one, else the
     /// tags.
-    pub(crate) fn expression(&self) -> Expression<'_> {
+    pub(crate) fn broker_filter(&self) -> Expression<'_> {
         match &self.sql {
             None => Expression::Tags(&self.tags.text),
             Some(sql) => Expression::Sql(sql),
@@ -99,17 +99,17 @@ impl Selection {
             && self.tags.matches(message.tag())
             && (self.text.is_empty()
                 || String::from_utf8_lossy(message.body()).contains(&self.text))
-            && self.meets_condition(message)
+            && self.matches_where_filter(message)
     }
 
-    fn meets_condition(&self, message: &Delivery) -> bool {
-        let Some(condition) = &self.condition else {
+    fn matches_where_filter(&self, message: &Delivery) -> bool {
+        let Some(condition) = &self.where_filter else {
             return true;
         };
         condition.keeps(message.record()).unwrap_or_else(|error| {
             let first = || Unreadable {
                 count: 0,
-                first: format!("{}: {error}", message.id()),
+                first_error: format!("{}: {error}", message.id()),
             };
             self.unreadable.borrow_mut().get_or_insert_with(first).count += 1;
             false
@@ -118,8 +118,8 @@ impl Selection {
 
     /// A warning about bodies that the `--where` expression could not read, or values that it could not compare.
     pub(crate) fn take_warning(&self) -> Option<String> {
-        let mut warnings = Vec::from_iter(self.take_unreadable());
-        let mismatches = self.condition.as_ref()?.mismatches();
+        let mut warnings = Vec::from_iter(self.take_unreadable_warning());
+        let mismatches = self.where_filter.as_ref()?.mismatches();
         // Report mismatches only once, because the `tail` command calls this after every batch.
         if !mismatches.kinds.is_empty() && !self.has_warned_of_mismatches.replace(true) {
             warnings.extend(mismatches.descriptions());
@@ -128,17 +128,17 @@ impl Selection {
     }
 
     /// A warning if messages were skipped since the last call, because the `--where` expression could not read them.
-    fn take_unreadable(&self) -> Option<String> {
-        let Unreadable { count, first } = self.unreadable.take()?;
+    fn take_unreadable_warning(&self) -> Option<String> {
+        let Unreadable { count, first_error } = self.unreadable.take()?;
         Some(format!(
             "left out {} that the expression cannot read, first {}",
             text::count(count, "message"),
-            text::one_line(&first, usize::MAX)
+            text::one_line(&first_error, usize::MAX)
         ))
     }
 
-    /// The offsets of a queue between which the period lies.
-    pub(crate) async fn offsets(
+    /// The offset range `(from, to)` of a queue that covers the selected store times.
+    pub(crate) async fn offset_range(
         &self,
         cx: &Context,
         queue: &MessageQueue,
@@ -148,8 +148,8 @@ impl Selection {
             admin.min_offset(queue).await?,
             admin.max_offset(queue).await?,
         );
-        // Widen the range a little: an older broker answers with the nearest message, and with any of several stored in
-        // the same millisecond.
+        // Widen the range a little, because an older broker's search by time is inexact: it returns the nearest
+        // message, and an arbitrary one of several stored in the same millisecond. `matches` drops the surplus.
         if let Some(since) = self.since_ms.filter(|since| *since > 0) {
             from = from.max(admin.search_offset(queue, since - 1).await?);
         }
@@ -168,7 +168,7 @@ impl Selection {
         mut each: impl FnMut(Delivery) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
         let mut scan = QueueScan::new(queue, from, to);
-        scan.expression = self.expression();
+        scan.expression = self.broker_filter();
         scan.run(cx, |message| match self.matches(&message) {
             true => each(message),
             false => Ok(true),

@@ -13,7 +13,7 @@ use crate::connection::context::Context;
 /// Settings and attributes, keyed by their names in a cluster file (the YAML of `mqadmin apply`).
 pub(crate) type Settings = BTreeMap<String, Value>;
 
-pub(crate) fn of_attributes(attributes: Option<&Attributes>) -> Settings {
+pub(crate) fn settings_from_attributes(attributes: Option<&Attributes>) -> Settings {
     let all = attributes.into_iter().flatten();
     all.map(|(key, text)| {
         (
@@ -26,7 +26,7 @@ pub(crate) fn of_attributes(attributes: Option<&Attributes>) -> Settings {
 }
 
 pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
-    let mut settings = of_attributes(topic.extras.attributes.as_ref());
+    let mut settings = settings_from_attributes(topic.extras.attributes.as_ref());
     for (key, value) in [
         ("readQueueNums", topic.read_queue_nums),
         ("writeQueueNums", topic.write_queue_nums),
@@ -40,16 +40,17 @@ pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
 
 /// A group's settings, with defaults normalized: RocketMQ's tools send default values explicitly, while this tool omits
 /// them.
-pub(crate) fn of_group(group: &FullGroup) -> Settings {
+pub(crate) fn settings_of_group(group: &FullGroup) -> Settings {
     let mut group = group.clone();
     let extras = &mut group.extras;
-    let mut settings = of_attributes(extras.attributes.take().as_ref());
+    let mut settings = settings_from_attributes(extras.attributes.take().as_ref());
     extras.consume_message_orderly.get_or_insert(false);
     extras.consume_timeout_minute.get_or_insert(15);
     extras.group_sys_flag.get_or_insert(0);
     extras
         .subscription_data_set
         .take_if(|declared| declared.is_empty());
+    // Drop a retry policy that is equivalent to the default.
     extras.group_retry_policy.take_if(|policy| {
         policy.customized.is_none() && policy.kind.as_deref() != Some("EXPONENTIAL")
     });
@@ -60,14 +61,14 @@ pub(crate) fn of_group(group: &FullGroup) -> Settings {
     settings
 }
 
-pub(crate) fn of_user(user: &UserInfo) -> Settings {
+pub(crate) fn user_settings(user: &UserInfo) -> Settings {
     Settings::from([
         ("userType".to_owned(), json!(user.user_type)),
         ("userStatus".to_owned(), json!(user.user_status)),
     ])
 }
 
-/// A policy that names no type is a custom one.
+/// The type of an ACL policy, `Custom` by default.
 pub(crate) fn policy_type(policy: &PolicyInfo) -> &str {
     policy.policy_type.as_deref().unwrap_or("Custom")
 }

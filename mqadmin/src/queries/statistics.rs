@@ -9,7 +9,7 @@ use crate::connection::context::Context;
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Rate {
     pub(crate) tps: f64,
-    pub(crate) day: i64,
+    pub(crate) last_day_count: i64,
 }
 
 impl Rate {
@@ -21,7 +21,7 @@ impl Rate {
             .find(|sum| *sum != 0);
         Self {
             tps: self.tps + data.stats_minute.tps,
-            day: self.day + day.unwrap_or(0),
+            last_day_count: self.last_day_count + day.unwrap_or(0),
         }
     }
 }

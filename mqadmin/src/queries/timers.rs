@@ -7,7 +7,7 @@ use crate::failure::Failure;
 
 /// The `max` messages that are due first, and an error message for each broker that could not be read. Fails if none
 /// could.
-pub(crate) async fn waiting(
+pub(crate) async fn fetch_timed_messages(
     cx: &Context,
     topic: &str,
     key: Option<&str>,

@@ -17,9 +17,10 @@ use crate::output::text;
 
 /// The number of messages to sample, divided equally among the queues.
 const SAMPLE_SIZE: usize = 1000;
-/// Large messages or a hung broker must not hold up the attachment.
+/// The time limit of a trial, so that large messages or a hung broker cannot delay attaching the filter.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Counts the expression's results over the sample.
 #[derive(Default)]
 struct Verdicts {
     messages: u64,
@@ -41,6 +42,7 @@ impl Verdicts {
     }
 }
 
+/// One run of an expression over a sample of messages, with its results.
 pub(crate) struct Trial {
     evaluator: WhereEvaluator,
     verdicts: RefCell<Verdicts>,
@@ -71,9 +73,9 @@ impl Trial {
         if queues.is_empty() {
             return Err(Failure::Refused(format!("no queue of {topic} may be read")));
         }
-        let share = SAMPLE_SIZE.div_ceil(queues.len()) as i64;
+        let count_per_queue = SAMPLE_SIZE.div_ceil(queues.len()) as i64;
         let outcomes = cx
-            .map_concurrently(&queues, |queue| self.read_queue(cx, queue, share))
+            .map_concurrently(&queues, |queue| self.read_queue(cx, queue, count_per_queue))
             .await;
         outcomes.into_iter().collect()
     }
@@ -91,6 +93,7 @@ impl Trial {
                 self.verdicts
                     .borrow_mut()
                     .add(self.evaluator.keeps(message.record()));
+                // Continue the scan.
                 Ok(true)
             })
             .await
@@ -112,6 +115,8 @@ impl Trial {
         }
     }
 
+    /// Warnings for the user, such as about bodies that the expression could not read. Once the filter is attached, its
+    /// error policy decides what happens to such messages.
     pub(crate) fn hints(&self) -> Vec<String> {
         let verdicts = self.verdicts.borrow();
         let failures = verdicts.first_failure.iter().map(|error| {

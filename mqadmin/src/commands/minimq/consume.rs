@@ -239,7 +239,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
             if output.has_reached_max() {
                 break;
             }
-            let offsets = selection.offsets(cx, queue).await?;
+            let offsets = selection.offset_range(cx, queue).await?;
             let write = |message| {
                 output.write(&message)?;
                 Ok(!output.has_reached_max())
@@ -293,7 +293,7 @@ async fn consume_as_group(
             "would consume {topic} as group {group}"
         )));
     }
-    let filter = match selection.expression() {
+    let filter = match selection.broker_filter() {
         Expression::Tags(tags) => Filter::tags(tags),
         Expression::Sql(sql) => Filter::sql(sql),
     };

@@ -16,7 +16,9 @@ use crate::options::values::within;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::dead_letters::{DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts};
+use crate::queries::dead_letters::{
+    DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts_by_group,
+};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Maximum number of characters of an error in a table cell.
@@ -126,7 +128,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
         }
         // Brokers that are down may have dead letters too. This makes the command report them, and exit as incomplete.
         cx.record_all_unreached_sets(Needs::AnyMember).await?;
-        let (counts, failures) = counts(cx).await?;
+        let (counts, failures) = counts_by_group(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
             ("#Group", "group", |(group, _)| plain_cell(&**group)),
             ("#Dead Letters", "count", |(_, count)| plain_cell(*count)),
@@ -137,10 +139,16 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
     };
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
-    let unhandled = DeadLetters::of(cx, group).await?;
+    let unhandled = DeadLetters::fetch(cx, group).await?;
     // Read one more than `max`, to learn whether the list is truncated.
     let mut letters = unhandled
-        .oldest(cx, selection, max + 1, &unhandled.bar(), Letter::of)
+        .oldest(
+            cx,
+            selection,
+            max + 1,
+            &unhandled.progress_bar(),
+            Letter::of,
+        )
         .await?;
     let (total, has_more) = (unhandled.count(), letters.len() > max);
     letters.truncate(max);
@@ -158,19 +166,19 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     let group = &args.group;
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
-    let unhandled = DeadLetters::of(cx, group).await?;
+    let unhandled = DeadLetters::fetch(cx, group).await?;
     let selection = &args.selection;
     let mut letters = unhandled
         .oldest(
             cx,
             selection,
             args.max + 1,
-            &unhandled.bar(),
+            &unhandled.progress_bar(),
             Delivery::clone,
         )
         .await?;
     if letters.is_empty() && !selection.is_all() && unhandled.failures.is_empty() {
-        return Err(unhandled.none_matches(group));
+        return Err(unhandled.no_match_error(group));
     }
     let (total, has_more) = (unhandled.count(), letters.len() > args.max);
     letters.truncate(args.max);

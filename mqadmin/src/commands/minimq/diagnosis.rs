@@ -9,7 +9,7 @@ use crate::connection::context::Context;
 use crate::dialect;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, diagnose_cluster};
+use crate::queries::diagnosis::{Blocker, Diagnosis, Severity, Thresholds, diagnose_cluster};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -26,7 +26,7 @@ struct ClusterDiagnoseArgs {
     #[arg(short, long = "clusterName")]
     cluster: Option<String>,
     #[command(flatten)]
-    limits: Limits,
+    limits: Thresholds,
     /// Ends with status 4 if there is an error
     #[arg(long)]
     check: bool,
@@ -35,7 +35,7 @@ struct ClusterDiagnoseArgs {
 async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     let Diagnosis {
         state,
-        brokers,
+        broker_count,
         findings: found,
         failures,
     } = diagnose_cluster(cx, args.cluster.as_deref(), args.limits).await?;
@@ -62,7 +62,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     } else {
         Report::default()
     };
-    let report = report.with_json(json!({ "brokers": brokers, "findings": json }));
+    let report = report.with_json(json!({ "brokers": broker_count, "findings": json }));
     let mut report = node_table::with_fields(report, &state);
     for finding in &found {
         let (colour, label) = match finding.severity {
@@ -78,13 +78,13 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             .line(format!("  remedy: {}", finding.remedy));
     }
     if found.is_empty() {
-        let checked = text::count(brokers, state.noun());
+        let checked = text::count(broker_count, state.noun());
         let line = match dialect::is_plain_mode() {
             true if failures.is_empty() => format!("All is well: {checked} checked."),
             true => "No problem was found, but the check is incomplete.".to_owned(),
             false => format!(
                 "{} looked at, nothing found",
-                text::count(brokers, "broker")
+                text::count(broker_count, "broker")
             ),
         };
         report = report.coloured_line(Colour::Green, line);

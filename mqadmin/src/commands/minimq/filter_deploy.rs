@@ -31,7 +31,7 @@ use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::body_text::json_of;
 use crate::queries::filter_deploy::{
-    Attachment, Version, attachments, missed, parameters_text, versions,
+    Attachment, Version, attachments, broker_error_lines, parameters_text, versions,
 };
 use crate::queries::where_filter::WhereFilter;
 use crate::queries::where_trial::Trial;
@@ -238,7 +238,7 @@ async fn wait_and_report_change(
             );
         }
     }
-    let missed = missed(&change.missed).into_iter();
+    let missed = broker_error_lines(&change.missed).into_iter();
     Report::new(json!({ "version": change.version, "brokers": change.done }))
         .line(format!("{line} at {}", change.done.join(", ")))
         .with_failures(missed.map(|line| format!("{line}; {remedy}")))
@@ -443,7 +443,7 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
 async fn list_versions(cx: &Context) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
-    Ok(versions_table(&versions(&deployed)).with_failures(missed(&deployed.missed)))
+    Ok(versions_table(&versions(&deployed)).with_failures(broker_error_lines(&deployed.missed)))
 }
 
 pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
@@ -464,7 +464,7 @@ pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
             formatted_cell(row.brokers.clone(), row.brokers.join(","))
         }),
         ("#Used By", "usedBy", |row| {
-            formatted_cell(row.users.clone(), row.users.join(","))
+            formatted_cell(row.used_by.clone(), row.used_by.join(","))
         }),
     ];
     Report::default().columns(versions, columns)
@@ -589,5 +589,5 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
             report = report.lines(heading.into_iter().chain(lines));
         }
     }
-    Ok(report.with_failures(missed(&deployed.missed)))
+    Ok(report.with_failures(broker_error_lines(&deployed.missed)))
 }

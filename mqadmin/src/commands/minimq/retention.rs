@@ -170,7 +170,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     // A purge frees disk space only when the log file of the newest purged message expires. To report when that is,
     // estimate that message's store time before purging.
     let totals = cx
-        .map_concurrently(&brokers, |addr| TopicTotal::at(cx, addr, topic))
+        .map_concurrently(&brokers, |addr| TopicTotal::fetch(cx, addr, topic))
         .await;
     let newest = totals
         .iter()

@@ -81,7 +81,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Role", "role", |row| plain_cell(row.role())),
     ("#Addr", "addr", |row| plain_cell(&*row.address.addr)),
     ("#Health", "health", |row| {
-        plain_cell(row.health()).colour_row(row.colour())
+        plain_cell(row.health_label()).colour_row(row.colour())
     }),
     ("", "error", |row| plain_cell(row.state.reason())),
     ("#Version", "version", |row| {
@@ -92,8 +92,8 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
         plain_cell(row.stat(MINIMQ_VERSION))
     }),
     ("", "uptime", |row| plain_cell(row.stat("runtime"))),
-    ("#In/s", "inTps", |row| row.rate("putTps")),
-    ("#Out/s", "outTps", |row| row.rate("getTransferedTps")),
+    ("#In/s", "inTps", |row| row.rate_cell("putTps")),
+    ("#Out/s", "outTps", |row| row.rate_cell("getTransferedTps")),
     ("#Disk", "diskRatio", |row| {
         row.stat_cell(
             row.disk_usage(),
@@ -134,7 +134,11 @@ async fn most_lagging_groups(
         Err(failure) if failure.is_unanswered() || failure.is_denied() => (Vec::new(), Vec::new()),
         Err(failure) => return Err(failure),
     };
-    groups.sort_by(|a, b| b.diff.cmp(&a.diff).then_with(|| a.group.cmp(&b.group)));
+    groups.sort_by(|a, b| {
+        b.lag_messages
+            .cmp(&a.lag_messages)
+            .then_with(|| a.group.cmp(&b.group))
+    });
     groups.truncate(count);
     Ok((groups, failures))
 }
@@ -142,7 +146,7 @@ async fn most_lagging_groups(
 const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
     ("#Group", "group", |row| plain_cell(&*row.group)),
     ("#Members", "members", |row| plain_cell(row.clients.len())),
-    ("#Version", "", |row| match &row.newest {
+    ("#Version", "", |row| match &row.newest_client {
         Some(newest) => plain_cell(format!("{} {}", newest.language, newest.version)),
         None => plain_cell("OFFLINE"),
     }),
@@ -150,7 +154,10 @@ const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
         formatted_cell(row.tps, format!("{:.1}", row.tps))
     }),
     ("#Behind", "diffTotal", |row| {
-        plain_cell(row.diff).colour_row_if(row.clients.is_empty() && row.diff > 0, Colour::Yellow)
+        plain_cell(row.lag_messages).colour_row_if(
+            row.clients.is_empty() && row.lag_messages > 0,
+            Colour::Yellow,
+        )
     }),
     ("", "topics", |row| plain_cell(json!(row.topics))),
     ("", "queues", |row| plain_cell(json!(row.queues))),
@@ -160,7 +167,9 @@ const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
 fn group_columns() -> Vec<Column<GroupProgress>> {
     let mut columns = GROUP_COLUMNS.to_vec();
     if dialect::is_plain_mode() {
-        columns.push(("#Lag Time", "", |group| plain_cell(group.lag.time_text())));
+        columns.push(("#Lag Time", "", |group| {
+            plain_cell(group.lag.oldest_age_text())
+        }));
     }
     columns
 }
@@ -346,7 +355,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         tables.map(|table| first_rate(table, key)).sum()
     };
     let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
-    let total_lag: i64 = groups.iter().map(|group| group.diff).sum();
+    let total_lag: i64 = groups.iter().map(|group| group.lag_messages).sum();
     let lag_label = if dialect::is_plain_mode() {
         "lag"
     } else {

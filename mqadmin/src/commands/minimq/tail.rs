@@ -101,7 +101,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let topic = &args.topic;
     let max_messages = args.max;
     let selection = Selection::new(&Period::default(), &args.content)?;
-    let expression = selection.expression();
+    let expression = selection.broker_filter();
     let mut filter = match args.wasm.as_deref() {
         Some(path) => Some(LocalFilter::compile(
             path,

@@ -10,7 +10,7 @@ use crate::options::values::within;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::timers::waiting;
+use crate::queries::timers::fetch_timed_messages;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Upper limit of `--max`.
@@ -95,7 +95,7 @@ pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     // Brokers that are down may have timed messages too. This makes the command report them, and exit as incomplete.
     cx.record_unreached_sets_of_topic(&args.topic).await?;
     let (mut messages, error_lines) =
-        waiting(cx, &args.topic, args.key.as_deref(), max + 1).await?;
+        fetch_timed_messages(cx, &args.topic, args.key.as_deref(), max + 1).await?;
     let has_more = messages.len() > max;
     messages.truncate(max);
     let more = has_more.then(|| "More messages wait: --max shows them.".to_owned());
@@ -115,7 +115,8 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
         (Some(handle), None, None) => (vec![Some(handle.to_owned())], Vec::new()),
         (None, Some(topic), Some(key)) => {
             cx.record_unreached_sets_of_topic(topic).await?;
-            let (messages, mut error_lines) = waiting(cx, topic, Some(key), MAX_RECALLED).await?;
+            let (messages, mut error_lines) =
+                fetch_timed_messages(cx, topic, Some(key), MAX_RECALLED).await?;
             // Name the searched brokers: name servers forget a broker that has been down for long, so only the user can
             // tell whether one is missing.
             let route = cx.admin.topic_route(topic).await?;

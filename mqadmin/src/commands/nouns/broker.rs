@@ -117,7 +117,7 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     }
     let states = members
         .iter()
-        .map(|member| format!("{} {}", member.role(), member.health()));
+        .map(|member| format!("{} {}", member.role(), member.health_label()));
     let summary = match Vec::from_iter(states).join(", ") {
         states if states.is_empty() => format!(
             "Broker {} answers, but no name server lists it.",

@@ -10,7 +10,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::failure::Failure;
 use crate::output::report::Report;
-use crate::queries::filter_deploy::{attachments, missed, versions};
+use crate::queries::filter_deploy::{attachments, broker_error_lines, versions};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -55,5 +55,5 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     Ok(Report::new(json!({ "filter": name }))
         .section("versions", versions_table(&versions))
         .section("attachments", attachments_table(&attachments))
-        .with_failures(missed(&deployed.missed)))
+        .with_failures(broker_error_lines(&deployed.missed)))
 }

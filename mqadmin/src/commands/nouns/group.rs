@@ -24,7 +24,7 @@ use crate::options::values::{boolean, integer, within};
 use crate::output::columns::{Column, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::by_set::{Kind, SetSettings};
+use crate::queries::by_set::{BrokerSetSettings, Kind};
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::lag::{self, GroupLag, Lag, Scope};
 use crate::queries::progress::group_stats;
@@ -274,11 +274,11 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .await?;
     let attached = attachments_of(cx, group).await;
     // A filter can be attached to a group that has no settings yet. So tolerate missing settings if there is a filter;
-    // otherwise `existing` fails for an unknown group.
+    // otherwise `required_settings` fails for an unknown group.
     let found = if attached.as_ref().is_ok_and(|filters| !filters.is_empty()) {
         Kind::Group.settings(cx, group, &masters).await?
     } else {
-        Kind::Group.existing(cx, group, &masters).await?
+        Kind::Group.required_settings(cx, group, &masters).await?
     };
     let masters_with_group = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     let progress_args = ConsumerProgressArgs::of_group(group, cluster.as_deref());
@@ -317,8 +317,14 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     )
 }
 
-fn summary_line(group: &str, sets: &[SetSettings], members: &Report, lag: &GroupLag) -> String {
-    let is_paused = |set: &&SetSettings| set.values.get("consumeEnable") == Some(&json!(false));
+fn summary_line(
+    group: &str,
+    sets: &[BrokerSetSettings],
+    members: &Report,
+    lag: &GroupLag,
+) -> String {
+    let is_paused =
+        |set: &&BrokerSetSettings| set.values.get("consumeEnable") == Some(&json!(false));
     let paused = Vec::from_iter(sets.iter().filter(is_paused).map(|set| set.broker.as_str()));
     let state = match members.json().as_array().map(Vec::len) {
         _ if sets.is_empty() => "has a filter, but no settings yet".to_owned(),

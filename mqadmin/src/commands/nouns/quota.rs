@@ -13,7 +13,7 @@ use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::options::values::variant;
-use crate::queries::settings::{account_quotas, of_attributes};
+use crate::queries::settings::{account_quotas, settings_from_attributes};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -122,11 +122,9 @@ async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Ta
         let (answers, _) = cx
             .fan_out(&brokers, |addr| account_quotas(cx, addr))
             .await?;
-        Ok(Vec::from_iter(
-            answers
-                .iter()
-                .map(|(_, accounts)| of_attributes(accounts.get(name))),
-        ))
+        Ok(Vec::from_iter(answers.iter().map(|(_, accounts)| {
+            settings_from_attributes(accounts.get(name))
+        })))
     };
     with_value_diff(
         cx,

@@ -19,7 +19,7 @@ use crate::options::times::{duration, whole_hours};
 use crate::options::values::{WrongValue, choice};
 use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
-use crate::queries::by_set::{Kind, SetSettings};
+use crate::queries::by_set::{BrokerSetSettings, Kind};
 use crate::queries::settings::{Settings, of_topic, value_text};
 
 pub(super) const RESERVE_TIME: &str = "reserve.time";
@@ -188,7 +188,7 @@ impl Changes {
         {
             return Ok(());
         }
-        kind.existing(cx, name, &target.masters(cx).await?)
+        kind.required_settings(cx, name, &target.masters(cx).await?)
             .await
             .map(drop)
     }
@@ -271,7 +271,7 @@ struct SettingRow<'s> {
 }
 
 /// The table of settings. A key on which the sets differ has a row for each value.
-pub(super) fn table(sets: &[SetSettings]) -> Report {
+pub(super) fn table(sets: &[BrokerSetSettings]) -> Report {
     let mut rows = Vec::new();
     for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
         let mut sets_by_value: BTreeMap<_, Vec<&str>> = BTreeMap::new();

@@ -24,7 +24,7 @@ use crate::options::values::{boolean, choice, within};
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::by_set::{Kind, SetSettings};
+use crate::queries::by_set::{BrokerSetSettings, Kind};
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::ranking::{SIZE_NOTE, TopicTotal};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -237,7 +237,7 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     let masters = Target::of_cluster(cluster.as_deref())
         .masters_or_all(cx)
         .await?;
-    let found = Kind::Topic.existing(cx, topic, &masters).await?;
+    let found = Kind::Topic.required_settings(cx, topic, &masters).await?;
     let masters_with_topic = Vec::from_iter(found.sets.iter().map(|set| set.addr.clone()));
     let sizes = sizes_section(cx, topic, &found.sets).await;
     let groups = groups_section(cx, topic, &masters_with_topic)
@@ -252,7 +252,12 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     )
 }
 
-fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, groups: &Report) -> String {
+fn summary_line(
+    topic: &str,
+    sets: &[BrokerSetSettings],
+    sizes: &Report,
+    groups: &Report,
+) -> String {
     let column = |table: &Report, name: &str| {
         let rows = table.json().as_array().into_iter().flatten();
         Vec::from_iter(rows.filter_map(|row| row[name].as_i64()))
@@ -281,9 +286,9 @@ fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, groups: &Repo
     format!("Topic {topic} is {access}, and has {messages} in {queues}.{lag}")
 }
 
-async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
+async fn sizes_section(cx: &Context, topic: &str, sets: &[BrokerSetSettings]) -> Report {
     let answers = cx
-        .map_concurrently(sets, |set| TopicTotal::at(cx, &set.addr, topic))
+        .map_concurrently(sets, |set| TopicTotal::fetch(cx, &set.addr, topic))
         .await;
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {

@@ -15,7 +15,7 @@ use crate::commands::rocketmq::users::{
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::output::report::Report;
-use crate::queries::settings::of_user;
+use crate::queries::settings::user_settings;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -96,7 +96,7 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
             .fan_out(&brokers, |addr| cx.admin.user(addr, &args.username))
             .await?;
         let users = users.into_iter().filter_map(|(_, user)| user);
-        Ok(Vec::from_iter(users.map(|user| of_user(&user))))
+        Ok(Vec::from_iter(users.map(|user| user_settings(&user))))
     };
     let report = with_value_diff(
         cx,

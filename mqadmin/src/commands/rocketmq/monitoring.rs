@@ -43,18 +43,18 @@ struct StartMonitoringArgs {
 /// The problems of a group, each as (kind, description). `group.diff` is its lag in messages.
 fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
-    let lag_text = text::count_as(group.diff, "message waits", "messages wait");
-    if group.diff >= lag_threshold {
+    let lag_text = text::count_as(group.lag_messages, "message waits", "messages wait");
+    if group.lag_messages >= lag_threshold {
         found.push((
             "behind",
             format!(
                 "group {} is {} behind",
                 group.group,
-                text::count(group.diff, "message")
+                text::count(group.lag_messages, "message")
             ),
         ));
     }
-    if group.clients.is_empty() && group.diff > 0 {
+    if group.clients.is_empty() && group.lag_messages > 0 {
         found.push((
             "no consumer",
             format!(
@@ -63,7 +63,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
             ),
         ));
     }
-    if !group.clients.is_empty() && group.diff > 0 && group.tps == 0.0 {
+    if !group.clients.is_empty() && group.lag_messages > 0 && group.tps == 0.0 {
         found.push((
             "standing still",
             format!(
@@ -173,9 +173,9 @@ mod tests {
             ..GroupProgress::default()
         };
         assert!(kinds(&group).is_empty());
-        group.diff = 99;
+        group.lag_messages = 99;
         assert_eq!(kinds(&group), ["no consumer"]);
-        group.diff = 100;
+        group.lag_messages = 100;
         group.clients.insert("c".to_owned());
         assert_eq!(kinds(&group), ["behind", "standing still"]);
         group.tps = 1.0;

@@ -200,28 +200,30 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = all_groups(cx).await?;
     order.sort(&mut groups, |row| {
-        (row.clients.len() as i64, row.tps, row.diff)
+        (row.clients.len() as i64, row.tps, row.lag_messages)
     });
     let mut columns: Vec<Column<GroupProgress>> = vec![
         ("#Group", "group", |row| plain_cell(&*row.group)),
         ("#Count", "count", |row| plain_cell(row.clients.len())),
         ("#Version", "version", |row| {
             plain_cell(
-                row.newest
+                row.newest_client
                     .as_ref()
                     .map_or("OFFLINE", |newest| &newest.version),
             )
         }),
-        ("#Type", "type", |row| plain_cell(row.kind())),
+        ("#Type", "type", |row| plain_cell(row.consume_type_label())),
         // The message model only applies to push consumers.
         ("#Model", "model", |row| {
-            let model = row.model.filter(|_| row.kind() == "PUSH");
+            let model = row.model.filter(|_| row.consume_type_label() == "PUSH");
             plain_cell(model.map(|model| model.to_string()))
         }),
         ("#TPS", "tps", |row| {
             formatted_cell(row.tps, format!("{:.0}", row.tps))
         }),
-        ("#Diff Total", "diffTotal", |row| plain_cell(row.diff)),
+        ("#Diff Total", "diffTotal", |row| {
+            plain_cell(row.lag_messages)
+        }),
     ];
     // Lag time, trend and rates, in the JSON output only.
     columns.extend(lag_details(false));

@@ -178,9 +178,9 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
         };
         let consumed_last_day: i64 = groups
             .iter()
-            .map(|group_stats| group_stats.outgoing.day)
+            .map(|group_stats| group_stats.outgoing.last_day_count)
             .sum();
-        if args.active_topic && incoming.day + consumed_last_day == 0 {
+        if args.active_topic && incoming.last_day_count + consumed_last_day == 0 {
             continue;
         }
         if groups.is_empty() {
@@ -195,7 +195,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     // The closure gives a row's size, rate and lag, of which `order` picks one.
     order.sort(&mut rows, |(_, incoming, group_stats)| {
         let lag = group_stats.as_ref().and_then(|group_stats| group_stats.lag);
-        (incoming.day, incoming.tps, lag.unwrap_or(0))
+        (incoming.last_day_count, incoming.tps, lag.unwrap_or(0))
     });
     let report = Report::default().columns(
         &rows,
@@ -221,13 +221,13 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 None => plain_cell(Value::Null),
             }),
             ("#InMsg24Hour", "inDay", |(_, incoming, _)| {
-                plain_cell(incoming.day)
+                plain_cell(incoming.last_day_count)
             }),
             (
                 "#OutMsg24Hour",
                 "outDay",
                 |(.., group_stats)| match group_stats {
-                    Some(group_stats) => plain_cell(group_stats.outgoing.day),
+                    Some(group_stats) => plain_cell(group_stats.outgoing.last_day_count),
                     None => formatted_cell(Value::Null, "NO_CONSUMER"),
                 },
             ),

@@ -35,17 +35,17 @@ pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
     let columns: [Column<T>; 4] = [
         ("#Lag Time", "lagMillis", |row| {
             let lag = row.lag();
-            formatted_cell(lag.time_ms(), lag.time_text())
+            formatted_cell(lag.oldest_age_ms(), lag.oldest_age_text())
                 .colour_row_if(lag.is_late(LATE_AFTER), Colour::Yellow)
         }),
         ("#Trend", "trend", |row| {
             plain_cell(row.lag().trend().map(|_| row.lag().trend_text()))
         }),
         ("#In/s", "inRate", |row| {
-            formatted_cell(row.lag().in_rate, row.lag().in_text())
+            formatted_cell(row.lag().in_rate, row.lag().in_rate_text())
         }),
         ("#Out/s", "outRate", |row| {
-            formatted_cell(row.lag().out_rate, row.lag().out_text())
+            formatted_cell(row.lag().out_rate, row.lag().out_rate_text())
         }),
     ];
     columns.map(|(heading, name, cell)| (if as_text { heading } else { "" }, name, cell))

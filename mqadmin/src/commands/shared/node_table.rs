@@ -43,13 +43,15 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
             cell_or_dash(node.broker.lag_bytes, node.lag_text())
         }),
         ("#Sync Time", "syncMicros", |node| {
-            cell_or_dash(node.sync_micros(), node.sync_text())
+            cell_or_dash(node.fsync_micros(), node.fsync_time_text())
         }),
         ("#Disk", "diskRatio", |node| {
             cell_or_dash(node.disk_usage(), node.disk_text())
         }),
-        ("#In/s", "", |node| node.broker.rate("putTps")),
-        ("#Out/s", "", |node| node.broker.rate("getTransferedTps")),
+        ("#In/s", "", |node| node.broker.rate_cell("putTps")),
+        ("#Out/s", "", |node| {
+            node.broker.rate_cell("getTransferedTps")
+        }),
         ("#Version", "", |node| plain_cell(node.version())),
     ]
 }

@@ -83,7 +83,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
             .lines(
                 set_forecasts
                     .iter()
-                    .map(|set| format!("{}: {}", set.set, set.forecast.sentence())),
+                    .map(|set| format!("{}: {}", set.set, set.forecast.summary_text())),
             )
             .with_failures(failures),
     )
@@ -123,7 +123,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         }),
         ("#Lag", "lag", |row| plain_cell(row.lag)),
         (on_terminal("#Lag Time"), "lagMillis", |row| {
-            formatted_cell(row.slowest.time_ms(), row.slowest.time_text())
+            formatted_cell(row.slowest.oldest_age_ms(), row.slowest.oldest_age_text())
         }),
         ("#Last Updated", "lastUpdated", |row| {
             let last = row.total.map_or(0, |total| total.last_ms);

@@ -76,7 +76,7 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         .right_aligned("Lag", |node| {
             html! { @if let Some(lag) = node.lag_text() { a href="/replication" { (lag) } } @else { "–" } }
         })
-        .right_aligned("Sync time", |node| or_dash(node.sync_text()))
+        .right_aligned("Sync time", |node| or_dash(node.fsync_time_text()))
         .right_aligned("Disk", |node| {
             html! {
                 @if let Some(used) = node.disk_usage() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }

@@ -70,7 +70,7 @@ impl Overview {
                 .iter()
                 .filter(|group| group.total.messages > 0),
         );
-        groups.sort_by_key(|group| Reverse((group.total.time, group.total.messages)));
+        groups.sort_by_key(|group| Reverse((group.total.oldest_age, group.total.messages)));
         groups
     }
 
@@ -97,7 +97,7 @@ impl Overview {
 
 /// The dead-letter count of each group, and the errors that make the counts incomplete.
 async fn count_dead_letters(cx: &Context) -> (Vec<(String, i64)>, Vec<String>) {
-    let reason = match timeout(MAX_WAIT, dead_letters::counts(cx)).await {
+    let reason = match timeout(MAX_WAIT, dead_letters::counts_by_group(cx)).await {
         Ok(Ok(counted)) => return counted,
         Ok(Err(failure)) => failure.describe(),
         Err(_) => format!("counting took more than {} s", MAX_WAIT.as_secs()),

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::queries::placements::has_placements;
-use crate::queries::settings::{Settings, differing_keys, of_group, value_text};
+use crate::queries::settings::{Settings, differing_keys, settings_of_group, value_text};
 
 /// Stands for the catalog in `--prefer`.
 pub(crate) const CATALOG: &str = "catalog";
@@ -374,7 +374,7 @@ impl<'v> SourceValue<'v> {
                     GroupEntry::decode(self.value).and_then(|entry| entry.settings(""))
                 {
                     settings.retain(|key, _| key == "modes");
-                    settings.extend(of_group(&group));
+                    settings.extend(settings_of_group(&group));
                 }
             }
             _ => {}

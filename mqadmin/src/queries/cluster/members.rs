@@ -1,8 +1,11 @@
-//! Finds all members of each broker set (a master and its slaves), including those that are down.
+//! Finds all members of each broker set (a master and its slaves), including those that are down. A `Node` is one
+//! member: a broker, and the name server in its process if there is one.
 //!
-//! Three sources are combined. The routes forget a broker that stops. The name servers' election state remembers it,
-//! but is available only with a majority. The `--peers` lists, which the surviving nodes report in their `Deployment`,
-//! fill the gaps.
+//! Three sources are combined:
+//! - The routes, which forget a broker that stops.
+//! - The name servers' election state, which remembers it, but needs a majority of the name servers.
+//! - The `Deployment` that each running `minimq node` process reports. It has that process's `--peers` option, which
+//!   lists all members of its set.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use crate::connection::topology::Topology;
 pub(super) struct Sources<'s> {
     pub(super) topology: &'s Topology,
     pub(super) name_servers: &'s [NameServer],
-    pub(super) elected: &'s BrokerReplicasInfo,
+    pub(super) election_state: &'s BrokerReplicasInfo,
 }
 
 impl Sources<'_> {
@@ -61,11 +64,15 @@ impl Sources<'_> {
     /// A set without nodes for each name in any source. The election state names no cluster, so a set known only from
     /// there has an empty cluster name.
     fn empty_sets(&self) -> Vec<BrokerSet> {
-        let mut clusters =
-            BTreeMap::from_iter(self.elected.replicas_info_table.keys().map(|set| (set, "")));
+        let mut clusters = BTreeMap::from_iter(
+            self.election_state
+                .replicas_info_table
+                .keys()
+                .map(|set| (set, "")),
+        );
         clusters.extend(
             self.deployments()
-                .map(|node| (&node.set, node.cluster.as_str())),
+                .map(|deployment| (&deployment.set, deployment.cluster.as_str())),
         );
         for (cluster, sets) in &self.topology.info.cluster_addr_table {
             clusters.extend(sets.iter().map(|set| (set, cluster.as_str())));
@@ -82,21 +89,21 @@ impl Sources<'_> {
     /// Adds the members that the election state or `--peers` lists, and links each peer to the name server in its
     /// process.
     fn add_absent_members(&self, set: &mut BrokerSet) {
-        if let Some(elected) = self.elected.replicas_info_table.get(&set.name) {
-            add_elected(set, elected);
+        if let Some(elected) = self.election_state.replicas_info_table.get(&set.name) {
+            add_members_from_election_state(set, elected);
         }
-        let of_name_servers = self
+        let name_server_deployments = self
             .deployments()
-            .filter(|node| node.set == set.name)
+            .filter(|deployment| deployment.set == set.name)
             .cloned();
-        let lists = set
+        let deployments = set
             .nodes
             .iter()
             .filter_map(Node::deployment)
-            .chain(of_name_servers);
+            .chain(name_server_deployments);
         // Take the longest `--peers` list: the lists differ while a set grows or shrinks. A peer's position is its
         // broker id.
-        let longest_list = lists
+        let longest_list = deployments
             .max_by_key(|list| list.peers.len())
             .unwrap_or_default();
         for (id, peer) in (0..).zip(&longest_list.peers) {
@@ -110,21 +117,22 @@ impl Sources<'_> {
             let addr = advertised_addr(set, &longest_list, id)
                 .unwrap_or(&peer.broker)
                 .to_owned();
-            let node = set.node_at(&addr, id);
+            let node = set.get_or_insert_node(&addr, id);
             node.name_server = name_server.cloned();
             node.peer = Some(peer.clone());
         }
     }
 }
 
-fn add_elected(set: &mut BrokerSet, elected: &ReplicasInfo) {
+fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) {
     for (members, is_in_sync) in [
         (&elected.in_sync_replicas, true),
         (&elected.not_in_sync_replicas, false),
     ] {
         for member in members {
             let id = member.broker_id;
-            set.node_at(&member.broker_address, id).membership = Some(Membership {
+            set.get_or_insert_node(&member.broker_address, id)
+                .membership = Some(Membership {
                 id,
                 is_in_sync,
                 is_alive: member.alive,
@@ -150,15 +158,15 @@ fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option
             .iter()
             .find(|node| node.peer.is_none() && id_of(node) == id)
     };
-    // Fall back to a node whose id is unknown, so that it is not counted twice. That is the case for an unreachable
-    // broker while the name servers have no leader.
+    // While the name servers have no leader, a registered but unreachable broker has no known id. If no node has this
+    // id, assume that such a node is the peer. Otherwise the same broker would be listed twice.
     unmatched_with_id(Some(id))
         .or_else(|| unmatched_with_id(None))
         .map(Node::addr)
 }
 
-/// Whether an unregistered broker is worth querying. It may be running without a role, and so be in no route; but
-/// querying a broker that is known to be down would only cost a timeout.
+/// Whether an unregistered broker is worth querying. A running broker is in no route until it has become master or
+/// slave. But querying one that is known to be down would only cost a timeout.
 fn may_be_running(node: &Node) -> bool {
     match &node.name_server {
         Some(server) => !server.state.is_unreachable(),

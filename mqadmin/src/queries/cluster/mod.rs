@@ -1,5 +1,8 @@
 //! `ClusterState`: a snapshot of all servers of a cluster, including those that are down, for status output and the
 //! diagnosis. The number of requests depends only on the number of servers, not on topics or groups.
+//!
+//! A `Node` is one broker, with the name server in its process if it has one. A `BrokerSet` is a master and its slaves.
+//! Name servers that elect masters form a Raft group, and are called voters.
 
 mod members;
 mod name_server;
@@ -69,7 +72,7 @@ impl ClusterState {
         let sources = members::Sources {
             topology: &topology,
             name_servers: &name_servers,
-            elected: &elected,
+            election_state: &elected,
         };
         let sets = sources.sets(cx, cluster, nodes).await;
         Ok(Self {
@@ -94,14 +97,14 @@ impl ClusterState {
     }
 
     /// How many more name servers may fail before elections stop. `None` if too many have failed.
-    pub(crate) fn spare_voters(&self) -> Option<usize> {
+    pub(crate) fn tolerable_voter_failures(&self) -> Option<usize> {
         let total = self
             .name_servers
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // Count the name servers that cannot vote: from the nodes' `--peers` lists if there are any, else among those
-        // that `mqadmin` was given.
+        // Count the name servers that cannot vote. `minimq node` processes know all their peers, so count among the
+        // nodes if they run name servers. Otherwise only the name servers that `mqadmin` was given are known.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {
@@ -115,8 +118,8 @@ impl ClusterState {
     }
 }
 
-/// Whether the name servers have lost their majority. They then withhold routes and election state, and each such
-/// request waits for the servers that are down.
+/// Whether the name servers have lost their majority. Requests for routes or election state are then useless and slow:
+/// each waits for the servers that are down, and gets no data.
 fn lack_majority(name_servers: &[NameServer]) -> bool {
     let unreachable = name_servers
         .iter()

@@ -1,5 +1,5 @@
-//! The observed state of one node: a broker and, under `minimq node`, the name server in the same process. Where each
-//! role is a separate process, a node is just the broker.
+//! What `mqadmin` has observed about one node of a cluster. A node is a broker plus, if it was started with
+//! `minimq node`, the name server in the same process. A "set" is a broker set: a master and its slaves.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::queries::brokers::config;
 use crate::queries::health::Health;
 use crate::queries::overview::{BrokerState, size};
 
-/// A member of a broker set (a master and its slaves) with an elected master, as the leading name server sees it.
+/// A broker's state in a set whose master is elected, as reported by the leader of the name servers.
 #[derive(Clone, Copy)]
 pub(crate) struct Membership {
     pub(super) id: i64,
@@ -107,12 +107,13 @@ impl Node {
         self.peer.as_ref()?.name_server.as_deref()
     }
 
-    pub(crate) fn broker_answers(&self) -> bool {
+    pub(crate) fn is_broker_reachable(&self) -> bool {
         !self.broker.state.is_unreachable()
     }
 
+    /// Whether the node's broker or its name server is reachable.
     pub(crate) fn is_running(&self) -> bool {
-        self.broker_answers()
+        self.is_broker_reachable()
             || self
                 .name_server
                 .as_ref()
@@ -152,14 +153,18 @@ impl Node {
 
     /// The problems that the node's broker and name server report.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
-        let of_name_server = self
+        let name_server_problems = self
             .name_server
             .iter()
             .flat_map(|server| server.state.problems());
-        self.broker.state.problems().iter().chain(of_name_server)
+        self.broker
+            .state
+            .problems()
+            .iter()
+            .chain(name_server_problems)
     }
 
-    /// The broker's worst problem of this kind, unless that is a warning.
+    /// The broker's most severe problem of this kind, ignoring warnings.
     pub(crate) fn failure(&self, kind: ProblemKind) -> Option<&Problem> {
         let mut problems = self.broker.state.problems().iter();
         problems.find(|problem| problem.kind == kind && problem.impact != Impact::Warning)
@@ -178,11 +183,12 @@ impl Node {
     /// Whether the broker answers and is among its set's in-sync replicas. `None` without election state.
     pub(crate) fn is_in_sync(&self) -> Option<bool> {
         self.membership
-            .map(|member| member.is_in_sync && self.broker_answers())
+            .map(|member| member.is_in_sync && self.is_broker_reachable())
     }
 
-    /// Whether the set could rely on this node after losing another. A member with a slow disk counts, because it
-    /// rejoins the in-sync set when it is needed.
+    /// Whether the set could rely on this node after losing another. The node must be able to store messages, and be
+    /// either in sync or merely slow. A disk failure other than a full or hung disk means a slow disk, and such a
+    /// member rejoins the in-sync replicas when it is needed.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()
@@ -192,7 +198,7 @@ impl Node {
 
     pub(crate) fn role(&self) -> Option<&'static str> {
         let role = if self.is_master() { "master" } else { "slave" };
-        (self.is_registered && self.broker_answers()).then_some(role)
+        (self.is_registered && self.is_broker_reachable()).then_some(role)
     }
 
     /// A short status label, and a colour unless the node is healthy.
@@ -209,7 +215,7 @@ impl Node {
             _ if self.disk_hangs() => ("DISK HANGS", Some(Colour::Red)),
             _ if self.is_disk_full() => ("DISK FULL", Some(Colour::Red)),
             _ if has_failure => ("TROUBLE", Some(Colour::Red)),
-            _ => (self.broker.health(), self.broker.colour()),
+            _ => (self.broker.health_label(), self.broker.colour()),
         }
     }
 
@@ -220,7 +226,7 @@ impl Node {
     }
 
     /// The typical duration of the broker's recent fsyncs.
-    pub(crate) fn sync_micros(&self) -> Option<u64> {
+    pub(crate) fn fsync_micros(&self) -> Option<u64> {
         self.broker.stat(SYNC_MICROS)?.parse().ok()
     }
 
@@ -234,8 +240,8 @@ impl Node {
         self.broker.lag_bytes.map(size)
     }
 
-    pub(crate) fn sync_text(&self) -> Option<String> {
-        self.sync_micros()
+    pub(crate) fn fsync_time_text(&self) -> Option<String> {
+        self.fsync_micros()
             .map(|micros| format!("{:.1} ms", micros as f64 / 1000.0))
     }
 

@@ -17,7 +17,7 @@ impl BrokerSet {
     pub(crate) fn master(&self) -> Option<&Node> {
         self.nodes
             .iter()
-            .find(|node| node.is_master() && node.broker_answers())
+            .find(|node| node.is_master() && node.is_broker_reachable())
     }
 
     pub(crate) fn running_count(&self) -> usize {
@@ -38,7 +38,7 @@ impl BrokerSet {
     }
 
     /// The node with this broker address. It is added as absent if the set lacks it.
-    pub(crate) fn node_at(&mut self, addr: &str, id: i64) -> &mut Node {
+    pub(crate) fn get_or_insert_node(&mut self, addr: &str, id: i64) -> &mut Node {
         let known = self.nodes.iter().position(|node| node.addr() == addr);
         let index = known.unwrap_or(self.nodes.len());
         if known.is_none() {
@@ -55,7 +55,7 @@ impl BrokerSet {
     pub(super) fn measure_lags(&mut self) {
         let end = self.master().and_then(|master| master.broker.log_end());
         for node in self.nodes.iter_mut().filter(|node| !node.is_master()) {
-            node.broker.measure_lag(end);
+            node.broker.set_replication_lag(end);
         }
     }
 }

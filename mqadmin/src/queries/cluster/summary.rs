@@ -1,5 +1,8 @@
 //! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more node
 //! failures they would survive.
+//!
+//! A *node* is a broker together with the servers that run in its process. The texts say "node" for a cluster of such
+//! all-in-one processes (`Layout::Nodes`), and otherwise "broker" or "server".
 
 use minimq_protocol::internal::health::{Impact, ProblemKind};
 
@@ -11,7 +14,7 @@ use crate::queries::health::Health;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum SendAvailability {
     Refused(String),
-    Doubtful(&'static str),
+    MayFail(&'static str),
     /// Unknown, because reading the master's state needs an admin account.
     NeedsAccount,
     /// Sends work, but no slave is in sync. This and the later variants count as working.
@@ -19,13 +22,13 @@ enum SendAvailability {
     /// Sends are replicated, but no new master would be elected.
     NoFailover,
     /// Sends would go on after `losses` more node failures.
-    Survive {
+    Survives {
         losses: usize,
     },
 }
 
 impl ClusterState {
-    /// "2 of 3 nodes run. Sends work, but would not survive another loss."
+    /// The summary, for example: "2 of 3 nodes run. Sends work, but would not survive another loss."
     pub(crate) fn summary(&self) -> String {
         let mut sets = Vec::from_iter(
             self.sets
@@ -33,7 +36,7 @@ impl ClusterState {
                 .map(|set| (self.send_availability(set), &set.name)),
         );
         sets.sort();
-        // A retired set gets no sends.
+        // Ignore retired sets, which were taken out of the cluster and get no sends.
         sets.retain(|(_, name)| !self.topology.is_retired(name));
         let Some((worst, _)) = sets.first() else {
             return "No broker runs. Sends are refused.".to_owned();
@@ -41,13 +44,13 @@ impl ClusterState {
         let names_with = |test: &dyn Fn(&SendAvailability) -> bool| {
             Vec::from_iter(
                 sets.iter()
-                    .filter(|(sends, _)| test(sends))
+                    .filter(|(availability, _)| test(availability))
                     .map(|(_, name)| name.as_str()),
             )
         };
         let (affected, working) = (
-            names_with(&|sends| sends == worst),
-            names_with(&|sends| *sends >= SendAvailability::OneCopy),
+            names_with(&|availability| availability == worst),
+            names_with(&|availability| *availability >= SendAvailability::OneCopy),
         );
         // Describe the worst state, and name its sets unless all are in it.
         let scope = if affected.len() < sets.len() {
@@ -92,7 +95,8 @@ impl ClusterState {
         }
     }
 
-    fn describe(&self, sends: &SendAvailability, scope: &str) -> String {
+    /// The sentence for one state. `scope` is empty if it applies to all sets, and otherwise like " to broker-a".
+    fn describe(&self, availability: &SendAvailability, scope: &str) -> String {
         let noun = if self.layout == Layout::Nodes {
             "node"
         } else {
@@ -103,9 +107,9 @@ impl ClusterState {
         } else {
             format!("Sends work, but those{scope}")
         };
-        match sends {
+        match availability {
             SendAvailability::Refused(cause) => format!("Sends{scope} are refused: {cause}"),
-            SendAvailability::Doubtful(cause) => format!("Sends{scope} may fail: {cause}"),
+            SendAvailability::MayFail(cause) => format!("Sends{scope} may fail: {cause}"),
             SendAvailability::NeedsAccount => {
                 format!("Only an admin account can see whether sends{scope} work")
             }
@@ -113,13 +117,13 @@ impl ClusterState {
             SendAvailability::NoFailover => {
                 format!("{prefix} would not survive the loss of a master")
             }
-            SendAvailability::Survive { losses: 0 } if self.nodes().all(Node::is_running) => {
+            SendAvailability::Survives { losses: 0 } if self.nodes().all(Node::is_running) => {
                 format!("{prefix} may not survive the loss of a {noun}")
             }
-            SendAvailability::Survive { losses: 0 } => {
+            SendAvailability::Survives { losses: 0 } => {
                 format!("{prefix} would not survive another loss")
             }
-            SendAvailability::Survive { losses } => format!(
+            SendAvailability::Survives { losses } => format!(
                 "Sends work, and would survive the loss of {}",
                 text::count(losses, noun)
             ),
@@ -137,28 +141,29 @@ impl ClusterState {
         let Some(master) = set.master() else {
             return SendAvailability::Refused("no master answers".to_owned());
         };
-        // The slaves in sync. Without a replication report, assume that all other running members are.
-        let slaves = master
+        // Without a replication report, assume that all running slaves are in sync.
+        let in_sync_slaves = master
             .replication
             .as_ref()
             .map_or(set.running_count() - 1, |info| {
                 info.in_sync_slave_nums.max(0) as usize
             });
         let needs_slave = master.needs_slave();
-        match obstacle(master) {
+        match master_send_problem(master) {
             Some(obstacle) => obstacle,
-            None if slaves == 0 && needs_slave => {
-                SendAvailability::Doubtful("no slave confirms them")
+            None if in_sync_slaves == 0 && needs_slave => {
+                SendAvailability::MayFail("no slave confirms them")
             }
-            None if slaves == 0 => SendAvailability::OneCopy,
+            None if in_sync_slaves == 0 => SendAvailability::OneCopy,
             None if !master.uses_elections() => SendAvailability::NoFailover,
             None => {
-                // The set can lose the healthy members beyond those that a send needs, but no more nodes than the name
-                // servers can lose while keeping their majority.
+                // Two limits apply to the number of failures. The set must keep as many healthy members as a send
+                // needs, and the name servers must keep their majority to elect a master.
                 let members = set.nodes.iter().filter(|node| node.is_dependable()).count();
-                let spare = members.saturating_sub(required.max(1 + usize::from(needs_slave)));
-                SendAvailability::Survive {
-                    losses: spare.min(self.spare_voters().unwrap_or(0)),
+                let spare_members =
+                    members.saturating_sub(required.max(1 + usize::from(needs_slave)));
+                SendAvailability::Survives {
+                    losses: spare_members.min(self.tolerable_voter_failures().unwrap_or(0)),
                 }
             }
         }
@@ -166,7 +171,7 @@ impl ClusterState {
 }
 
 /// The problem of the master itself that blocks or endangers sends, if any.
-fn obstacle(master: &Node) -> Option<SendAvailability> {
+fn master_send_problem(master: &Node) -> Option<SendAvailability> {
     let (name, broker) = (master.name(), &master.broker);
     let is_unready = broker.state.problems().iter().any(|problem| {
         // A master keeps serving even if it cannot take part in elections.
@@ -183,11 +188,12 @@ fn obstacle(master: &Node) -> Option<SendAvailability> {
         ))
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
-    // Unlike `master.is_disk_full()`, this estimates from the usage if the broker does not report a full disk itself.
+    // `master.is_disk_full()` above is the broker's own report. `broker.is_disk_full()` also guesses from the disk
+    // usage, so here sends only may fail.
     } else if broker.is_disk_full() {
-        SendAvailability::Doubtful("the master's disk is nearly full")
+        SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {
-        SendAvailability::Doubtful("the master reports a problem")
+        SendAvailability::MayFail("the master reports a problem")
     } else {
         return None;
     })

@@ -10,6 +10,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
 
+/// Adds the archive findings. `nodes` are the brokers to ask, masters and slaves alike.
 pub(super) async fn examine(
     cx: &Context,
     nodes: &[&Node],
@@ -25,8 +26,9 @@ pub(super) async fn examine(
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
         check_archive_error(node, &status, findings);
+        // Broker id 0 is the master.
         if address.id == 0 {
-            findings.extend(gaps(address, &status));
+            findings.extend(gap_findings(address, &status));
             let master = masters.iter().find(|master| master.address == address);
             archives.extend(master.map(|master| (master, status)));
         }
@@ -41,6 +43,7 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     let set = &node.broker.address.broker_name;
     // Replace the generic health finding, which has the same reason but no specific remedy.
     findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
+    // An archive is read-only until this broker set (a master and its slaves) has "adopted" it as its owner.
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",
@@ -57,7 +60,7 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     findings.push(finding(Severity::Error, kind, node.title(), error, remedy));
 }
 
-fn gaps(address: &BrokerAddress, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
+fn gap_findings(address: &BrokerAddress, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let incomplete = status.topics.iter().filter(|topic| topic.lost_messages > 0);
     incomplete.map(|topic| {
         finding(
@@ -74,6 +77,7 @@ fn check_retention_differences(
     masters: &[(&Master<'_>, ArchiveStatus)],
     findings: &mut Vec<Finding>,
 ) {
+    // (cluster, topic) -> broker name -> retention in hours.
     let mut retentions: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
     for (Master { address, .. }, status) in masters {
         for topic in &status.topics {
@@ -102,13 +106,13 @@ fn check_retention_differences(
             }
         }
         if BTreeSet::from_iter(hours.values()).len() > 1 {
-            let each = hours
+            let per_broker = hours
                 .iter()
                 .map(|(broker, hours)| format!("{} at {broker}", text::hours(*hours)));
             findings.push(finding(
                 Severity::Warning,
                 "retention differs",
-                format!("topic {topic}: {}", Vec::from_iter(each).join(", ")),
+                format!("topic {topic}: {}", Vec::from_iter(per_broker).join(", ")),
                 "how long a message is kept depends on the broker that gets it",
                 format!("`mqadmin topic alter {topic} -c {cluster} --set reserve.time=TIME` sets one time"),
             ));

@@ -18,7 +18,8 @@ use crate::queries::catalog::read_if_any;
 use crate::queries::cluster::ClusterState;
 
 const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
-/// A healthy set acknowledges a change within this time, even to a newly elected leader.
+/// A healthy set acknowledges a catalog change within this time, even if the name servers have just elected a new
+/// leader.
 const LAG_TIMEOUT_MS: i64 = 5_000;
 
 pub(super) async fn examine(
@@ -27,7 +28,7 @@ pub(super) async fn examine(
     state: &ClusterState,
     findings: &mut Vec<Finding>,
 ) {
-    too_old_sets(cx, catalog, findings).await;
+    find_too_old_sets(cx, catalog, findings).await;
     if let Err(failure) = examine_at_leader(cx, catalog, state, findings).await {
         let (severity, kind, reason, remedy) = if failure.is_denied() {
             (
@@ -55,9 +56,10 @@ pub(super) async fn examine(
 }
 
 /// Finds sets whose release does not support a catalog. Such a broker reports itself as healthy.
-async fn too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
+async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
-        // A set without a state has not joined the catalog.
+        // The set has not joined the catalog (it has no state there), and its master does not know the request for its
+        // catalog status.
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
             && is_unsupported_request(&error)
@@ -83,7 +85,8 @@ async fn examine_at_leader(
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
-    // Wait only for the sets that have joined, have a master, and are not stopped by the loss of nodes.
+    // The leader waits up to `LAG_TIMEOUT_MS` for these sets to apply the latest change, and reports those that do not.
+    // Leave out sets that have not joined, have no master, or are halted because machines are down.
     let running = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()
             && set.master().is_some()
@@ -115,12 +118,12 @@ async fn examine_at_leader(
             "delete those that are no longer used",
         ));
     }
-    partly_deleted_topics(&read_if_any(&client).await?.unwrap_or_default(), findings);
+    find_partly_deleted_topics(&read_if_any(&client).await?.unwrap_or_default(), findings);
     Ok(())
 }
 
 /// Finds topics that were deleted at only some sets. RocketMQ's tools delete a topic only at the sets that they reach.
-fn partly_deleted_topics(content: &Content, findings: &mut Vec<Finding>) {
+fn find_partly_deleted_topics(content: &Content, findings: &mut Vec<Finding>) {
     for entry in content.of_kind(Kind::Topic) {
         let Some(topic) = entry
             .decode::<TopicEntry>()

@@ -49,7 +49,7 @@ pub(super) fn lost_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
 /// Whether so many nodes are down that the name servers have no majority, and so can neither elect masters nor serve
 /// the catalog of settings.
 pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
-    lost_nodes(state).next().is_some() && state.spare_voters().is_none()
+    lost_nodes(state).next().is_some() && state.tolerable_voter_failures().is_none()
 }
 
 /// Whether lost nodes explain why a broker set has no master, or too few replicas.

@@ -6,7 +6,7 @@ use crate::connection::context::Context;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::filter_deploy::{attachments, parameters_text, versions};
 
-const KIND: &str = "filters differ";
+const FINDING_KIND: &str = "filters differ";
 
 pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     // Brokers that cannot be reached were already reported.
@@ -27,19 +27,20 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         .missed
         .iter()
         .filter(|(name, error)| is_examined(name) && is_unsupported_request(error));
-    let names = filters.brokers.iter().map(|broker| &*broker.broker_name);
-    let names = Vec::from_iter(names.chain(unsupported.map(|(name, _)| &**name)));
-    let other_brokers = |excluded: &[&str]| {
+    let answered = filters.brokers.iter().map(|broker| &*broker.broker_name);
+    let compared_masters = Vec::from_iter(answered.chain(unsupported.map(|(name, _)| &**name)));
+    let masters_except = |excluded: &[&str]| {
         Vec::from_iter(
-            names
+            compared_masters
                 .iter()
                 .copied()
                 .filter(|name| !excluded.contains(name)),
         )
         .join(", ")
     };
-    // Attachments: for each group and topic, describe each variant and the masters without any. More than one part is a
-    // difference.
+    // Compare the attachments of each group and topic. `variants` has one entry for each distinct attachment, with the
+    // masters that have it. Build one description per variant, and one for the masters without an attachment. If there
+    // are several descriptions, the masters disagree.
     for variants in attachments(&filters).chunk_by(|a, b| {
         let [a, b] = [a, b].map(|entry| &entry.totals.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
@@ -50,7 +51,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                 .flat_map(|entry| &entry.brokers)
                 .map(String::as_str),
         );
-        let mut parts = Vec::from_iter(variants.iter().map(|entry| {
+        let mut descriptions = Vec::from_iter(variants.iter().map(|entry| {
             let attachment = &entry.totals.attachment;
             let settings = format!(
                 "{} on-error={} {:.12}",
@@ -65,18 +66,19 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                 entry.brokers.join(", ")
             )
         }));
-        parts.extend(
-            (holders.len() < names.len()).then(|| format!("none at {}", other_brokers(&holders))),
+        descriptions.extend(
+            (holders.len() < compared_masters.len())
+                .then(|| format!("none at {}", masters_except(&holders))),
         );
-        if parts.len() > 1 {
+        if descriptions.len() > 1 {
             let attachment = &variants[0].totals.attachment;
             let what = format!(
                 "group {} for {}: {}",
                 attachment.group,
                 attachment.topic,
-                parts.join("; ")
+                descriptions.join("; ")
             );
-            let serving = cx
+            let topic_brokers = cx
                 .admin
                 .brokers_of(&attachment.topic)
                 .await
@@ -84,7 +86,9 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
             // It is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
             // attachment.
             let (severity, why) = match variants.len() > 1
-                || serving.iter().any(|(name, _)| !holders.contains(&&**name))
+                || topic_brokers
+                    .iter()
+                    .any(|(name, _)| !holders.contains(&&**name))
             {
                 true => (
                     Severity::Error,
@@ -96,19 +100,21 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                 ),
             };
             let remedy = "repeat `mqadmin filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
-            findings.push(finding(severity, KIND, what, why, remedy).with_group(&attachment.group));
+            findings.push(
+                finding(severity, FINDING_KIND, what, why, remedy).with_group(&attachment.group),
+            );
         }
     }
-    // Versions: report each that some master lacks.
+    // Compare the stored filter versions: report each version that some master lacks.
     for entry in versions(&filters)
         .iter()
-        .filter(|entry| entry.brokers.len() < names.len())
+        .filter(|entry| entry.brokers.len() < compared_masters.len())
     {
         let (version, holders) = (entry.version, entry.brokers.join(", "));
         findings.push(finding(
             Severity::Warning,
-            KIND,
-            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, other_brokers(&entry.brokers)),
+            FINDING_KIND,
+            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, masters_except(&entry.brokers)),
             "a command has missed a broker, or the broker is new",
             "`mqadmin filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
         ));

@@ -23,32 +23,32 @@ const MESSAGE_KEYS: [&str; 5] = [
 ];
 
 /// The texts of the finding for one category of settings.
-struct Drift {
+struct DriftCategory {
     kind: &'static str,
     noun: &'static str,
     reason: &'static str,
     remedy: &'static str,
 }
 
-const TOPICS: Drift = Drift {
+const TOPICS: DriftCategory = DriftCategory {
     kind: "topic settings differ",
     noun: "topic",
     reason: "what becomes of a message depends on the set that gets it",
     remedy: "give all sets the right value with `mqadmin topic alter TOPIC --set KEY=VALUE`",
 };
-const GROUPS: Drift = Drift {
+const GROUPS: DriftCategory = DriftCategory {
     kind: "group settings differ",
     noun: "group",
     reason: "how a message is delivered depends on the set that has it",
     remedy: "give all sets the right value with `mqadmin group alter GROUP --set KEY=VALUE`",
 };
-const QUOTAS: Drift = Drift {
+const QUOTAS: DriftCategory = DriftCategory {
     kind: "quotas differ",
     noun: "account",
     reason: "the account's limit depends on the set that it uses",
     remedy: "give all sets the right value with `mqadmin quota set user ACCOUNT QUOTA=N`",
 };
-const KEYS: Drift = Drift {
+const BROKER_CONFIG: DriftCategory = DriftCategory {
     kind: "broker keys differ",
     noun: "cluster",
     reason: TOPICS.reason,
@@ -63,22 +63,31 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
     let clusters = masters.chunk_by(|a, b| a.address.cluster == b.address.cluster);
     for masters in clusters.filter(|masters| masters.len() > 1) {
         let sets = &Vec::from_iter(masters.iter().map(|master| master.address));
-        TOPICS.compare(sets, &Vec::from_iter(masters.iter().map(topics)), findings);
-        GROUPS.compare(sets, &Vec::from_iter(masters.iter().map(groups)), findings);
-        QUOTAS.compare(sets, &quotas(cx, sets).await, findings);
-        KEYS.compare(
+        TOPICS.report_differences(
             sets,
-            &cx.map_concurrently(sets, |set| keys(cx, set)).await,
+            &Vec::from_iter(masters.iter().map(topic_settings)),
             findings,
         );
-        accounts(cx, sets, findings).await;
+        GROUPS.report_differences(
+            sets,
+            &Vec::from_iter(masters.iter().map(group_settings)),
+            findings,
+        );
+        QUOTAS.report_differences(sets, &read_quota_settings(cx, sets).await, findings);
+        BROKER_CONFIG.report_differences(
+            sets,
+            &cx.map_concurrently(sets, |set| read_broker_settings(cx, set))
+                .await,
+            findings,
+        );
+        report_differing_accounts(cx, sets, findings).await;
     }
 }
 
-impl Drift {
-    /// Compares each item with its settings at the first set that has it. `tables` has one table for each of `sets`. A
-    /// set that lacks the item is not reported.
-    fn compare(
+impl DriftCategory {
+    /// Adds a finding for each topic, group, account or cluster whose settings at some set differ from those at the
+    /// first set that has it. `tables[i]` belongs to `sets[i]`. A set that lacks the item is not reported.
+    fn report_differences(
         &self,
         sets: &[&BrokerAddress],
         tables: &[SettingsTable],
@@ -122,7 +131,7 @@ impl Drift {
     }
 }
 
-fn topics(master: &Master<'_>) -> SettingsTable {
+fn topic_settings(master: &Master<'_>) -> SettingsTable {
     let settings = master.topics.values().map(shared_settings);
     Some(master.topics.keys().cloned().zip(settings).collect())
 }
@@ -134,20 +143,21 @@ fn shared_settings(topic: &FullTopic) -> Settings {
     for key in ["readQueueNums", "writeQueueNums", "perm", WINDOW_ATTRIBUTE] {
         settings.remove(key);
     }
+    // A priority topic has one queue per priority, so its queue count must be the same at all sets.
     if has_priorities(topic) {
         settings.insert("priorities".to_owned(), topic.write_queue_nums.into());
     }
     settings
 }
 
-fn groups(master: &Master<'_>) -> SettingsTable {
+fn group_settings(master: &Master<'_>) -> SettingsTable {
     let groups = master.groups.as_ref()?;
-    let settings = groups.values().map(settings::of_group);
+    let settings = groups.values().map(settings::settings_of_group);
     Some(groups.keys().cloned().zip(settings).collect())
 }
 
 /// Each set's account quotas. Every table lists all accounts, so that a missing quota shows as a difference.
-async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
+async fn read_quota_settings(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
     let answers = cx
         .map_concurrently(sets, |set| account_quotas(cx, &set.addr))
         .await;
@@ -157,22 +167,37 @@ async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
         Some(
             accounts
                 .iter()
-                .map(|&name| (name.clone(), settings::of_attributes(quotas.get(name))))
+                .map(|&name| {
+                    (
+                        name.clone(),
+                        settings::settings_from_attributes(quotas.get(name)),
+                    )
+                })
                 .collect(),
         )
     });
     tables.collect()
 }
 
-async fn keys(cx: &Context, set: &BrokerAddress) -> SettingsTable {
+async fn read_broker_settings(cx: &Context, set: &BrokerAddress) -> SettingsTable {
     let mut keys = config(cx, &set.addr).await.ok()?;
     keys.retain(|key, _| {
         RETENTION_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str())
     });
-    Some([(set.cluster.clone(), settings::of_attributes(Some(&keys)))].into())
+    Some(
+        [(
+            set.cluster.clone(),
+            settings::settings_from_attributes(Some(&keys)),
+        )]
+        .into(),
+    )
 }
 
-async fn accounts(cx: &Context, sets: &[&BrokerAddress], findings: &mut Vec<Finding>) {
+async fn report_differing_accounts(
+    cx: &Context,
+    sets: &[&BrokerAddress],
+    findings: &mut Vec<Finding>,
+) {
     for (first, set) in differing_accounts(cx, sets).await {
         findings.push(finding(
             Severity::Warning,

@@ -1,5 +1,6 @@
 //! Part of the cluster diagnosis: finds problems of consumer groups and their members. A member either pulls the queues
-//! assigned to it, or "receives": it gets and acknowledges messages one by one (RocketMQ's POP).
+//! assigned to it, or *receives*: it gets and acknowledges messages one by one (RocketMQ's POP). Each problem is built
+//! by `finding` from a severity, a title, a subject, a reason and a remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::name;
 
-use super::{Blocker, Finding, Limits, Master, Severity, finding, group_settings};
+use super::{Blocker, Finding, Master, Severity, Thresholds, finding, group_settings};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
@@ -29,16 +30,16 @@ const MAX_QUERIED_GROUPS: usize = 200;
 pub(super) async fn examine(
     cx: &Context,
     masters: &[Master<'_>],
-    limits: Limits,
+    limits: Thresholds,
     findings: &mut Vec<Finding>,
 ) -> Result<Vec<String>, Failure> {
-    let [stuck, late] = [limits.stuck, limits.late].map(Duration::from_secs);
+    let [stuck_after, late_after] = [limits.stuck, limits.late].map(Duration::from_secs);
     let addrs = Vec::from_iter(masters.iter().map(|master| master.address.addr.clone()));
     let (lags, mut failures) = lag::read(cx, &addrs, Scope::All).await?;
     let groups = with_members(cx, &lags, &mut failures).await;
-    let (dead, dead_letter_errors) = dead_letters::counts(cx).await?;
+    let (dead_letter_counts, dead_letter_errors) = dead_letters::counts_by_group(cx).await?;
     failures.extend(dead_letter_errors);
-    findings.extend(dead.iter().map(|(group, count)| {
+    findings.extend(dead_letter_counts.iter().map(|(group, count)| {
         finding(
             Severity::Warning,
             "dead letters",
@@ -48,8 +49,8 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // Keep only the errors that name one of `masters`, which have answered before. Unreachable brokers were already
-    // reported.
+    // `masters` are the brokers that answered earlier in the diagnosis. Keep only their errors, since the others were
+    // already reported as unreachable.
     let failures = failures
         .into_iter()
         .filter(|text| {
@@ -58,30 +59,36 @@ pub(super) async fn examine(
                 .any(|master| text.contains(&master.address.addr))
         })
         .collect();
-    findings.extend(lags.iter().filter_map(|group| lagging(group, late)));
+    findings.extend(
+        lags.iter()
+            .filter_map(|group| find_lag_problem(group, late_after)),
+    );
     let received = received_queues(cx, &groups).await;
     check_receiving_groups(&received, findings);
     group_settings::examine(masters, &groups, findings);
     check_duplicate_ids(&groups, findings);
-    check_members(cx, &groups, &received, stuck, findings).await;
+    check_members(cx, &groups, &received, stuck_after, findings).await;
     Ok(failures)
 }
 
 /// At most one finding about a group's lag.
-fn lagging(group: &GroupLag, late: Duration) -> Option<Finding> {
+fn find_lag_problem(group: &GroupLag, late_after: Duration) -> Option<Finding> {
     let lag_finding = if group.members.is_empty() {
-        without_consumers(group)
+        no_consumers_finding(group)
     } else {
-        stays_behind(group, late)
+        stays_behind_finding(group, late_after)
     };
     Some(lag_finding?.with_group(&group.group))
 }
 
-fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding> {
+fn no_consumers_finding(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding> {
     let count = text::count_as(total.waiting, "message waits", "messages wait");
     let mut reason = "no member is connected to any master".to_owned();
-    if total.time >= Some(lag::LATE_AFTER) {
-        reason += &format!(", and the oldest message has waited {}", total.time_text());
+    if total.oldest_age >= Some(lag::LATE_AFTER) {
+        reason += &format!(
+            ", and the oldest message has waited {}",
+            total.oldest_age_text()
+        );
     }
     if total.has_deployed_filter {
         reason += "; the group's filter may yet drop some of these messages";
@@ -97,8 +104,8 @@ fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding
     })
 }
 
-fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
-    let (topic, lag) = group.most_delayed_topic(late)?;
+fn stays_behind_finding(group: &GroupLag, late_after: Duration) -> Option<Finding> {
+    let (topic, lag) = group.most_delayed_topic(late_after)?;
     let name = text::quoted(&group.group);
     let reason = match lag.rates_text() {
         _ if group.is_paused => "the group is paused".to_owned(),
@@ -116,7 +123,7 @@ fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
         "group {}: a lag of {} in {topic}, whose oldest message has waited {}",
         group.group,
         lag.messages,
-        lag.time_text()
+        lag.oldest_age_text()
     );
     Some(finding(
         Severity::Warning,
@@ -178,7 +185,7 @@ async fn check_members(
     cx: &Context,
     groups: &[GroupProgress],
     received: &ReceivedByGroup<'_>,
-    stuck: Duration,
+    stuck_after: Duration,
     findings: &mut Vec<Finding>,
 ) {
     // Ask push consumers (`ConsumePassively`) and POP consumers, but not pull consumers.
@@ -200,7 +207,7 @@ async fn check_members(
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
             // Receiving members own no queues, so such a group is checked only for members that pull as well.
-            Ok(members) if members.values().any(receives) => {
+            Ok(members) if members.values().any(is_receiving_member) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {
                     finding(
@@ -228,10 +235,10 @@ async fn check_members(
         }
     }
     check_unowned_queues(cx, &reports, received, findings).await;
-    check_stuck_members(cx, &reports, stuck, findings).await;
+    check_stuck_members(cx, &reports, stuck_after, findings).await;
 }
 
-fn receives(member: &ConsumerRunningInfo) -> bool {
+fn is_receiving_member(member: &ConsumerRunningInfo) -> bool {
     let kind = member.properties.get(ConsumerRunningInfo::CONSUME_TYPE);
     kind.is_some_and(|kind| kind == ConsumeType::ConsumePop.as_str())
         || member
@@ -251,7 +258,8 @@ async fn query_members(cx: &Context, group: &GroupProgress) -> Result<MemberRepo
 /// The queues from which each group receives single messages (RocketMQ's pop).
 type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
-/// Asks the masters to which each group's members are connected, so no routes are needed.
+/// Fetches the queues from which each group receives. Asks the masters to which its members are connected, so no routes
+/// are needed.
 async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> ReceivedByGroup<'g> {
     let mut requests = Vec::new();
     for group in groups {
@@ -351,8 +359,8 @@ async fn check_unowned_queues(
                         .values()
                         .any(|info| info.mq_table.contains_key(queue))
             };
-            let free = route.readable.iter().filter(|queue| !has_owner(queue));
-            names.extend(free.map(queue_name));
+            let unowned = route.readable.iter().filter(|queue| !has_owner(queue));
+            names.extend(unowned.map(queue_name));
         }
         if !names.is_empty() {
             findings.push(finding(
@@ -393,17 +401,17 @@ fn is_stalled(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered: b
 async fn check_stuck_members(
     cx: &Context,
     reports: &[(&GroupProgress, MemberReports)],
-    stuck: Duration,
+    stuck_after: Duration,
     findings: &mut Vec<Finding>,
 ) {
     let now_ms = text::now_ms();
-    let stuck_ms = i64::try_from(stuck.as_millis()).unwrap_or(i64::MAX);
+    let stuck_ms = i64::try_from(stuck_after.as_millis()).unwrap_or(i64::MAX);
     let is_ordered = |info: &ConsumerRunningInfo| {
         let ordered = info.properties.get(ConsumerRunningInfo::CONSUME_ORDERLY);
         ordered.is_some_and(|word| word == "true")
     };
-    // Suspect the members that hold messages and have consumed none for `stuck`. Ordered ones are always suspects: see
-    // `is_stalled`.
+    // Suspect the members that hold messages and have consumed none for `stuck_after`. An ordered member with messages
+    // is always a suspect, because its retries advance its last consume time.
     let mut suspects = Vec::new();
     for (group, members) in reports {
         suspects.extend(members.iter().filter_map(|(id, info)| {
@@ -418,8 +426,8 @@ async fn check_stuck_members(
     if suspects.is_empty() {
         return;
     }
-    // Ask the suspects again after `stuck`, and compare the two reports.
-    tokio::time::sleep(stuck).await;
+    // Ask the suspects again after `stuck_after`, and compare the two reports.
+    tokio::time::sleep(stuck_after).await;
     let answers = cx
         .map_concurrently(&suspects, |(group, id, _)| {
             cx.admin.running_info(&group.group, id, false)
@@ -430,24 +438,24 @@ async fn check_stuck_members(
         // A member that has left meanwhile is not stuck.
         let Ok(after) = after else { continue };
         let stalled: Vec<_> = queues_with_messages(&after)
-            .filter(|(queue, now)| {
+            .filter(|(queue, current)| {
                 let same = queues_with_messages(before).find(|(other, _)| other == queue);
-                same.is_some_and(|(_, then)| is_stalled(then, now, is_ordered(&after)))
+                same.is_some_and(|(_, earlier)| is_stalled(earlier, current, is_ordered(&after)))
             })
             .collect();
         // Only clustering groups get a "blocked queue" finding: its remedy, `group skip`, cannot move a broadcasting
         // member.
         if group.model == Some(MessageModel::Clustering) {
-            let first = stalled
-                .iter()
-                .map(|(queue, now)| (&group.group, (*queue).clone(), first_unfinished(now)));
+            let first = stalled.iter().map(|(queue, current)| {
+                (&group.group, (*queue).clone(), first_unfinished(current))
+            });
             blocked.extend(first);
         }
         let group = &group.group;
         let queues: Vec<String> = stalled
             .iter()
-            .map(|(queue, now)| {
-                let count = now.cached_msg_count.max(now.transaction_msg_count);
+            .map(|(queue, current)| {
+                let count = current.cached_msg_count.max(current.transaction_msg_count);
                 format!("{count} of {}", queue_name(queue))
             })
             .collect();
@@ -456,19 +464,24 @@ async fn check_stuck_members(
                 Severity::Warning,
                 "member without progress",
                 format!("{id} in group {group} holds messages: {}", queues.join(", ")),
-                format!("it finished none of them within {} s, and those behind them wait", stuck.as_secs()),
+                format!("it finished none of them within {} s, and those behind them wait", stuck_after.as_secs()),
                 "see what its handler waits for: `mqadmin consumerStatus -g GROUP -i CLIENT -s` shows the threads of Java clients",
             ).with_group(group));
         }
     }
     let blockers = cx.map_concurrently(&blocked, |(group, queue, offset)| {
-        blocker(cx, group, queue, *offset)
+        blocked_queue_finding(cx, group, queue, *offset)
     });
     findings.extend(blockers.await);
 }
 
 /// Names the message that blocks a queue, and the command that takes the group past it.
-async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -> Finding {
+async fn blocked_queue_finding(
+    cx: &Context,
+    group: &str,
+    queue: &MessageQueue,
+    offset: i64,
+) -> Finding {
     // Ignore read errors: the remedy needs only the offset.
     let message = message_at(cx, queue, offset).await.ok().flatten();
     let message = message.as_ref();

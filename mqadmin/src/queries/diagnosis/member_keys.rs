@@ -25,10 +25,12 @@ const STATIC_KEYS: [&str; 7] = [
     "authorizationEnabled",
     "tls.server.mode",
 ];
-/// Keys that are compared only if any member may be elected master. A statically configured slave often lacks them.
+/// Keys that matter only on a master. They are compared only if masters are elected, because a slave with a fixed role
+/// often leaves them unset.
 const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
-/// A key that identifies a mini-MQ broker. RocketMQ has other defaults, so only its retention keys are compared.
-const KEY_OF_MINIMQ: &str = "maxHeldPulls";
+/// A key that only mini-MQ brokers have. Of an Apache RocketMQ broker, only the retention keys are compared, because
+/// its other defaults differ.
+const MINIMQ_ONLY_KEY: &str = "maxHeldPulls";
 
 pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {
     // For each set and key, the value at each member's address.
@@ -44,25 +46,25 @@ pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {
     }
     for ((set, key), members) in values {
         if BTreeSet::from_iter(members.values()).len() > 1 {
-            findings.push(difference(set, key, &members));
+            findings.push(difference_finding(set, key, &members));
         }
     }
 }
 
 fn is_compared(key: &str, config: &BTreeMap<String, String>) -> bool {
-    if !config.contains_key(KEY_OF_MINIMQ) {
+    if !config.contains_key(MINIMQ_ONLY_KEY) {
         return RETENTION_KEYS.contains(&key);
     }
-    let is_elected = config
+    let uses_elections = config
         .get("enableControllerMode")
         .is_some_and(|value| value == "true");
     // `cluster_key` succeeds for the keys that can be set cluster-wide.
     STATIC_KEYS.contains(&key)
-        || is_elected && MASTER_KEYS.contains(&key)
+        || uses_elections && MASTER_KEYS.contains(&key)
         || cluster_key(key).is_ok() && !MAY_DIFFER.contains(&key)
 }
 
-fn difference(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> Finding {
+fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> Finding {
     let values = Vec::from_iter(
         members
             .iter()

@@ -1,5 +1,7 @@
 //! Part of the cluster diagnosis: finds brokers and nodes (`minimq node` processes, which run a broker and possibly a
 //! name server) that are down or report problems.
+//!
+//! A *set* is a master and its slaves. The arguments of `finding` are severity, kind, subject, reason and remedy.
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
@@ -19,20 +21,22 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     for set in &state.sets {
         for node in &set.nodes {
             match &node.broker.state {
-                _ if causes::is_lost(state, node) => findings.push(lost(state, set, node)),
+                _ if causes::is_lost(state, node) => {
+                    findings.push(node_down_finding(state, set, node))
+                }
                 Health::Unreachable(why) if node.is_registered || node.is_running() => {
                     findings.push(
                         disks::examine(node)
-                            .unwrap_or_else(|| unreachable(state.layout, node, why)),
+                            .unwrap_or_else(|| unreachable_finding(state.layout, node, why)),
                     );
                 }
                 // The replication check reports a broker set without any running broker, as a single finding.
                 Health::Unreachable(_) if set.running_count() == 0 => {}
-                Health::Unreachable(_) => findings.push(unregistered(node)),
+                Health::Unreachable(_) => findings.push(unregistered_finding(node)),
                 health @ Health::NeedsAccount => {
                     findings.extend(reported::of_health(&node.title(), health))
                 }
-                Health::Reported(_) => findings.extend(problems(state, set, node)),
+                Health::Reported(_) => findings.extend(reported_problem_findings(state, set, node)),
             }
         }
     }
@@ -40,7 +44,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
 }
 
 /// The finding for a node that is entirely down. Its set is "halted" if it now has no master or too few members.
-fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
+fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     let is_halted = causes::is_halted(state, set);
     let effect = if set.running_count() == 0 {
         "can neither take nor deliver messages"
@@ -66,7 +70,7 @@ fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     )
 }
 
-fn unreachable(layout: Layout, node: &Node, why: &str) -> Finding {
+fn unreachable_finding(layout: Layout, node: &Node, why: &str) -> Finding {
     let remedy = match layout {
         Layout::OneProcess => {
             "start `minimq` with a --host that clients reach; behind mapped ports, give -n the gateway (port 8081)"
@@ -87,7 +91,7 @@ fn unreachable(layout: Layout, node: &Node, why: &str) -> Finding {
     )
 }
 
-fn unregistered(node: &Node) -> Finding {
+fn unregistered_finding(node: &Node) -> Finding {
     finding(
         Severity::Warning,
         "replica away",
@@ -97,9 +101,9 @@ fn unregistered(node: &Node) -> Finding {
     )
 }
 
-/// The findings for the problems that a node reports, without those that follow from its disk or from the loss of other
-/// nodes.
-fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
+/// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
+/// finding, and mere symptoms of other nodes being down are omitted.
+fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
     // Skip the replication error: the replication check reports it with a better remedy.
     let replication_error = node
         .replication
@@ -113,7 +117,7 @@ fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> 
     let mut findings = Vec::from_iter(disks::examine(node));
     findings.extend(unexplained.map(|problem| reported::of_problem(&node.title(), problem)));
     if !node.is_registered && node.broker.state.is_healthy() {
-        findings.push(unregistered(node));
+        findings.push(unregistered_finding(node));
     }
     findings
 }

@@ -1,6 +1,9 @@
 //! Part of the cluster diagnosis: checks replication in each broker set (a master and its slaves). Finds sets without a
 //! master or slaves, slaves that lag or do not replicate, and members that differ in failover settings, accounts or
 //! filter servers.
+//!
+//! A `Node` is one broker with what it has reported. The remedies depend on the cluster's `Layout`: `minimq node` on
+//! each machine, a single `minimq` process, or separate programs.
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
@@ -25,7 +28,7 @@ const FAILOVER_KEYS: [&str; 4] = [
 ];
 
 /// The [`FAILOVER_KEYS`] in which a member of an elected set differs from its master.
-fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
+fn check_failover_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     // Compare only brokers that have `quickFailover`: an earlier release does not know all of these keys.
     let is_comparable =
         |node: &Node| node.uses_elections() && node.config.contains_key("quickFailover");
@@ -55,7 +58,7 @@ fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Checks each set and its slaves. Skips sets that are halted by the loss of nodes, and slaves with a failed disk:
+/// Checks each set and its slaves. Skips sets that are halted because machines are down, and slaves with a failed disk:
 /// other checks report those causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -64,10 +67,10 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         .iter()
         .filter(|set| !causes::is_halted(state, set))
     {
-        findings.extend(without_master(state, set));
-        findings.extend(without_filter_server(state, set));
+        findings.extend(check_has_master(state, set));
+        findings.extend(check_filter_servers(state, set));
         let master = set.master();
-        findings.extend(master.and_then(|master| without_slaves(state.layout, set, master)));
+        findings.extend(master.and_then(|master| check_has_slaves(state.layout, set, master)));
         for slave in set
             .nodes
             .iter()
@@ -76,16 +79,16 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
             findings.extend(
                 master
                     .into_iter()
-                    .flat_map(|master| differing_keys(master, slave)),
+                    .flat_map(|master| check_failover_keys(master, slave)),
             );
-            findings.extend(not_replicating(slave).or_else(|| far_behind(master?, slave)));
+            findings.extend(check_replicating(slave).or_else(|| check_lag(master?, slave)));
         }
     }
     findings
 }
 
 /// The finding for a set that has no registered master.
-fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
+fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     if set.nodes.iter().any(Node::is_master) {
         return None;
     }
@@ -144,7 +147,7 @@ fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
 }
 
 /// The finding for a master that cannot accept slaves, or that should have one and has none.
-fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Finding> {
+fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Finding> {
     let info = master.replication.as_ref();
     let severity = if master.needs_slave() {
         Severity::Error
@@ -206,7 +209,7 @@ fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Find
     ))
 }
 
-fn not_replicating(slave: &Node) -> Option<Finding> {
+fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
     let remedy = "check that it reaches its master, and read the logs of both; until then new messages have one copy less";
     Some(finding(
@@ -218,7 +221,7 @@ fn not_replicating(slave: &Node) -> Option<Finding> {
     ))
 }
 
-fn far_behind(master: &Node, slave: &Node) -> Option<Finding> {
+fn check_lag(master: &Node, slave: &Node) -> Option<Finding> {
     let max = match number(&master.config, "haSlaveFallbehindMax") {
         max @ 1.. => max,
         _ => DEFAULT_MAX_LAG_BYTES,
@@ -270,8 +273,9 @@ pub(super) async fn differing_accounts<'p>(
     differing.map(|(broker, _)| (first, broker)).collect()
 }
 
-/// Members whose accounts or white lists are not those of the first of their set, which is the master if there is one.
-pub(super) async fn accounts(
+/// Adds a finding for each broker whose accounts or white lists differ from those of its set's first member, which is
+/// the master if there is one.
+pub(super) async fn check_accounts(
     cx: &Context,
     alive: &[&BrokerAddress],
     layout: Layout,
@@ -300,7 +304,7 @@ pub(super) async fn accounts(
 }
 
 /// Members without a filter server in a set where another has one.
-fn without_filter_server(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
+fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
     let has_filter_server = |node: &Node| {
         state
             .filter_servers

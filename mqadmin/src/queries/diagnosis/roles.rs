@@ -1,5 +1,7 @@
-//! Part of the cluster diagnosis: finds problems of name servers and filter servers. A server that runs in a node (a
-//! `minimq node` process) is skipped if the node's own findings cover its problem.
+//! Part of the cluster diagnosis: finds problems of name servers and filter servers.
+//!
+//! These servers run either as separate processes, or together with a broker in a *node* (a `minimq node` process).
+//! Nodes are diagnosed elsewhere, so a problem that is already reported for a node is skipped here.
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{ClusterState, Elections, Layout, NameServer};
@@ -8,9 +10,9 @@ use crate::queries::overview::FilterServerState;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = disagreements(state);
-    // `-n` and `--peers` may name a host differently, so an unreachable name server may belong to a lost node to which
-    // it could not be matched.
-    let mut unmatched = causes::lost_nodes(state)
+    // Name servers are matched to nodes by address. That fails if this tool's `-n` and the nodes' `--peers` spell a
+    // host differently. These are the nodes that are down and whose name server was not matched.
+    let mut unmatched_lost_nodes = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
         let node = state.nodes().find(|node| {
@@ -18,26 +20,26 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .as_ref()
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
-        // A node's findings cover its name server if that answers, or if the whole node is down. Each unmatched lost
-        // node accounts for one unreachable server.
-        let is_covered = match node {
+        // Skip a matched name server if it answers or if its whole node is down; the node's findings cover both cases.
+        // Assume that an unmatched, unreachable name server belongs to one of the unmatched nodes, while any is left.
+        let is_reported_with_node = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
-            None => server.state.is_unreachable() && unmatched.next().is_some(),
+            None => server.state.is_unreachable() && unmatched_lost_nodes.next().is_some(),
         };
-        if !is_covered {
-            findings.extend(name_server(state.layout, server));
+        if !is_reported_with_node {
+            findings.extend(name_server_findings(state.layout, server));
         }
     }
     findings.extend(
         state
             .filter_servers
             .iter()
-            .flat_map(|server| filter_server(state, server)),
+            .flat_map(|server| filter_server_findings(state, server)),
     );
     findings
 }
 
-fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
+fn name_server_findings(layout: Layout, server: &NameServer) -> Vec<Finding> {
     if let Err(why) = &server.brokers {
         let remedy = match layout {
             Layout::SeparateRoles => {
@@ -72,13 +74,13 @@ fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
     reported::of_health(&format!("name server {}", server.addr), &server.state)
 }
 
-/// Finds name servers that know other brokers than the first one.
+/// Finds the name servers whose list of brokers differs from that of the first name server that answered.
 fn disagreements(state: &ClusterState) -> Vec<Finding> {
-    let mut routes = state
+    let mut broker_lists = state
         .name_servers
         .iter()
         .filter_map(|server| Some((&server.addr, server.brokers.as_ref().ok()?)));
-    let Some((first, expected)) = routes.next() else {
+    let Some((first, expected)) = broker_lists.next() else {
         return Vec::new();
     };
     let remedy = match state.layout {
@@ -95,7 +97,7 @@ fn disagreements(state: &ClusterState) -> Vec<Finding> {
         })
     };
     let mut findings = Vec::new();
-    for (server, actual) in routes {
+    for (server, actual) in broker_lists {
         let differing = expected.symmetric_difference(actual).map(String::as_str);
         let differing = Vec::from_iter(differing.filter(|addr| !has_failed(addr)));
         if !differing.is_empty() {
@@ -113,11 +115,11 @@ fn disagreements(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
-fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Finding> {
+fn filter_server_findings(state: &ClusterState, server: &FilterServerState) -> Vec<Finding> {
     let subject = format!("filter server {}", server.addr);
     let is_broker_silent = state
         .nodes()
-        .any(|node| node.addr() == server.broker_addr && !node.broker_answers());
+        .any(|node| node.addr() == server.broker_addr && !node.is_broker_reachable());
     let remedy = match state.layout {
         Layout::SeparateRoles => {
             "see that it runs, and that clients reach the address that it advertises"

@@ -8,7 +8,8 @@ use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// Short, so that a hung broker does not delay the topic list that shows the forecasts.
+/// The timeout for a broker's runtime stats. It is short, so that a hung broker does not delay the topic list that
+/// shows the forecasts.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
@@ -38,11 +39,11 @@ impl Forecast {
 
     /// `None` if the disk never fills, because old log files expire first.
     pub(crate) fn time_until_full(&self) -> Option<Duration> {
-        let final_bytes = self
+        let steady_state_bytes = self
             .bytes_per_second
             .saturating_mul(self.retention_hours.saturating_mul(3600));
-        let fills =
-            self.room_bytes == 0 || final_bytes > self.log_bytes.saturating_add(self.room_bytes);
+        let fills = self.room_bytes == 0
+            || steady_state_bytes > self.log_bytes.saturating_add(self.room_bytes);
         fills.then(|| Duration::from_secs(self.room_bytes / self.bytes_per_second.max(1)))
     }
 
@@ -54,7 +55,7 @@ impl Forecast {
         }
     }
 
-    pub(crate) fn sentence(&self) -> String {
+    pub(crate) fn summary_text(&self) -> String {
         let [log, room, rate] =
             [self.log_bytes, self.room_bytes, self.bytes_per_second].map(text::size);
         let consequence = if self.deletes_early {

@@ -12,9 +12,10 @@ use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport};
 
 use crate::connection::context::Context;
 
+/// Builds the lag report of the broker at `addr`, for the groups and topics that `query` selects.
 pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result<LagReport, Error> {
-    let mut settings = cx.admin.groups(addr).await?.subscription_group_table;
-    settings.retain(|group, _| {
+    let mut group_configs = cx.admin.groups(addr).await?.subscription_group_table;
+    group_configs.retain(|group, _| {
         query
             .group
             .as_ref()
@@ -31,7 +32,7 @@ pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result
                     .any(|queue| queue.topic == *requested)
             });
         }
-        settings.contains_key(group) && (query.topic.is_none() || !topics.is_empty())
+        group_configs.contains_key(group) && (query.topic.is_none() || !topics.is_empty())
     });
     let answers = cx
         .map_concurrently(&groups, |(group, topics)| {
@@ -41,7 +42,7 @@ pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result
     let mut report = LagReport::default();
     for ((name, _), answer) in groups.into_iter().zip(answers) {
         let mut group = answer?;
-        group.is_paused = settings
+        group.is_paused = group_configs
             .get(&name)
             .is_some_and(|settings| !settings.consume_enable);
         report.groups.insert(name, group);
@@ -78,6 +79,7 @@ async fn group_report(
         Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
         Err(error) => return Err(error),
     }
+    // An offline group may lag on a topic only because it no longer subscribes to it. Mark such topics.
     if report.members.is_empty()
         && report.topics.values().any(|lag| lag.messages > 0)
         && let Some(subscribed) = subscribed_topics(cx, addr, group).await
@@ -89,7 +91,8 @@ async fn group_report(
     Ok(report)
 }
 
-/// The topics to which a stopped group still subscribes. `None` if the request fails.
+/// The topics to which an offline group's last members subscribed: `WITHOUT_DROPPED_FIELD` asks the broker to omit all
+/// others. `None` if the request fails.
 async fn subscribed_topics(cx: &Context, addr: &str, group: &str) -> Option<BTreeSet<String>> {
     let request = Command::request(request::GET_CONSUME_STATS)
         .with_ext("consumerGroup", group)

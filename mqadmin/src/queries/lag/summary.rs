@@ -1,4 +1,4 @@
-//! `Lag`: a consumer group's lag, summed over topics or brokers, with its trend and its descriptions for people.
+//! `Lag`: a consumer group's lag, summed over topics or brokers, with its trend and human-readable descriptions.
 
 use std::time::Duration;
 
@@ -6,8 +6,9 @@ use minimq_protocol::internal::lag::TopicLag;
 
 use crate::output::text;
 
-/// Consumers commit every 5 s, so a lag that is younger than this rises and falls without meaning.
-const COMMIT_NOISE: Duration = Duration::from_secs(10);
+/// If the oldest waiting message is younger than this, the trend is reported as steady. Consumers commit only every 5
+/// s, so such a small lag rises and falls with the commits.
+const MIN_AGE_FOR_TREND: Duration = Duration::from_secs(10);
 /// Rates that differ by less than this fraction count as equal.
 const RATE_NOISE: f64 = 0.05;
 
@@ -22,11 +23,11 @@ pub(crate) enum Trend {
 pub(crate) struct Lag {
     /// Messages that are not consumed.
     pub(crate) messages: i64,
-    /// Like `messages`, without topics from which the group has unsubscribed, or in which its filter drops all
-    /// unconsumed messages.
+    /// The part of `messages` that the group will still consume. Excludes topics from which it has unsubscribed, and
+    /// topics in which its filter drops all unconsumed messages.
     pub(crate) waiting: i64,
     /// The age of the oldest waiting message. `None` if it is not known.
-    pub(crate) time: Option<Duration>,
+    pub(crate) oldest_age: Option<Duration>,
     /// Messages that arrive per second. `None` if it is not known yet.
     pub(crate) in_rate: Option<f64>,
     /// Messages that are finished or dropped per second.
@@ -34,10 +35,10 @@ pub(crate) struct Lag {
     /// Messages that members fetch per second.
     pub(crate) delivery_rate: f64,
     pub(crate) queues: usize,
-    /// Whether a deployed filter may yet drop some of the waiting messages.
+    /// Whether a server-side filter, deployed by an operator, may yet drop some of the waiting messages.
     pub(crate) has_deployed_filter: bool,
     /// Messages per second by which `waiting` grows.
-    growth: f64,
+    growth_rate: f64,
     /// Whether messages wait in a topic or at a broker whose rates are not known yet.
     lacks_rates: bool,
 }
@@ -53,20 +54,21 @@ impl Lag {
         if let Some(flow) = part.flow.filter(|_| !part.is_unsubscribed) {
             *self.in_rate.get_or_insert(0.0) += flow.in_rate;
         }
-        // An age of exactly 0 means that no unconsumed message passes the group's filter.
+        // Count this part's messages as waiting, unless the group has unsubscribed or its filter drops them all. The
+        // broker signals the latter with an age of exactly 0.
         if part.messages > 0 && !part.is_unsubscribed && part.time_ms != Some(0) {
             self.waiting = self.waiting.saturating_add(part.messages);
             self.has_deployed_filter |= part.has_deployed_filter;
-            self.growth += part.flow.map_or(0.0, |flow| flow.in_rate - flow.out_rate);
+            self.growth_rate += part.flow.map_or(0.0, |flow| flow.in_rate - flow.out_rate);
             self.lacks_rates |= part.flow.is_none();
-            let time = part
+            let part_age = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            // Keep the greatest age. A zero from earlier parts only means that nothing waited there, and must not hide
-            // an unknown age.
-            self.time = self.time.filter(|time| !time.is_zero()).max(time);
+            // Keep the greatest age. A zero set by earlier parts only means that nothing waited there. Discard it, so
+            // that the result is "unknown" if this part's age is unknown.
+            self.oldest_age = self.oldest_age.filter(|time| !time.is_zero()).max(part_age);
         } else if self.waiting == 0 {
-            self.time = Some(Duration::ZERO);
+            self.oldest_age = Some(Duration::ZERO);
         }
     }
 
@@ -75,11 +77,11 @@ impl Lag {
         if self.waiting == 0 || self.lacks_rates {
             return None;
         }
-        let is_noise = self.time.is_some_and(|time| time < COMMIT_NOISE)
-            || self.growth.abs() <= RATE_NOISE * self.out_rate;
+        let is_noise = self.oldest_age.is_some_and(|time| time < MIN_AGE_FOR_TREND)
+            || self.growth_rate.abs() <= RATE_NOISE * self.out_rate;
         Some(if is_noise {
             Trend::Steady
-        } else if self.growth > 0.0 {
+        } else if self.growth_rate > 0.0 {
             Trend::Growing
         } else {
             Trend::Shrinking
@@ -88,21 +90,21 @@ impl Lag {
 
     /// Whether the oldest message has waited for `limit`, and the group will not catch up within that time either.
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
-        let catches_up = -self.growth * limit.as_secs_f64() >= self.waiting as f64;
-        self.time.is_some_and(|time| time >= limit) && !catches_up
+        let catches_up = -self.growth_rate * limit.as_secs_f64() >= self.waiting as f64;
+        self.oldest_age.is_some_and(|time| time >= limit) && !catches_up
     }
 
-    pub(crate) fn time_ms(&self) -> Option<u64> {
+    pub(crate) fn oldest_age_ms(&self) -> Option<u64> {
         match self.waiting {
             0 => Some(0),
-            _ => self.time.map(|time| time.as_millis() as u64),
+            _ => self.oldest_age.map(|time| time.as_millis() as u64),
         }
     }
 
-    pub(crate) fn time_text(&self) -> String {
+    pub(crate) fn oldest_age_text(&self) -> String {
         match self.waiting {
             0 => "-".to_owned(),
-            _ => self.time.map_or("?".to_owned(), text::span),
+            _ => self.oldest_age.map_or("?".to_owned(), text::span),
         }
     }
 
@@ -115,12 +117,12 @@ impl Lag {
         }
     }
 
-    pub(crate) fn in_text(&self) -> String {
+    pub(crate) fn in_rate_text(&self) -> String {
         self.in_rate
             .map_or("-".to_owned(), |rate| format!("{rate:.1}"))
     }
 
-    pub(crate) fn out_text(&self) -> String {
+    pub(crate) fn out_rate_text(&self) -> String {
         format!("{:.1}", self.out_rate)
     }
 
@@ -129,8 +131,8 @@ impl Lag {
         let mut text = format!("Its lag is {}.", self.messages);
         if self.waiting == 0 && self.messages > 0 {
             text += " None of these messages waits: the group's subscription or filter drops them.";
-        } else if self.waiting > 0 && self.time.is_some() {
-            text += &format!(" The oldest message has waited {}.", self.time_text());
+        } else if self.waiting > 0 && self.oldest_age.is_some() {
+            text += &format!(" The oldest message has waited {}.", self.oldest_age_text());
         }
         if let Some(rates) = self.rates_text() {
             text += &format!(" Each second, {rates}.");
@@ -138,7 +140,8 @@ impl Lag {
         text
     }
 
-    /// `40.0 messages come in and 2.0 go out: the lag is growing`.
+    /// Describes the rates, as in `40.0 messages come in and 2.0 go out: the lag is growing`. `None` if they are not
+    /// known yet.
     pub(crate) fn rates_text(&self) -> Option<String> {
         let rates = format!(
             "{:.1} messages come in and {:.1} go out",

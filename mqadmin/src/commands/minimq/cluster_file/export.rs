@@ -17,7 +17,8 @@ use crate::failure::Failure;
 use crate::operations::order_config::{OtherSets, with_queues};
 use crate::operations::topics::new_topic;
 use crate::queries::settings::{
-    Settings, differing_keys, of_attributes, of_group, of_topic, of_user, policy_type,
+    Settings, differing_keys, of_topic, policy_type, settings_from_attributes, settings_of_group,
+    user_settings,
 };
 use crate::queries::topics::{is_broker_topic, reserve_hours};
 
@@ -157,9 +158,9 @@ fn groups_section(cx: &Context, sets: &[SetState]) -> Section {
             &format!("group {name}"),
             sets.iter()
                 .filter_map(|set| set.groups.get(name))
-                .map(of_group),
+                .map(settings_of_group),
         );
-        let defaults = of_group(&SubscriptionGroupConfig::new(name).into());
+        let defaults = settings_of_group(&SubscriptionGroupConfig::new(name).into());
         for key in ["groupSysFlag", "subscriptionDataSet"] {
             if settings.remove(key).as_ref() != defaults.get(key) {
                 cx.reach.warn(format!(
@@ -241,7 +242,7 @@ fn users_section(cx: &Context, sets: &[SetState]) -> Section {
             ));
         }
         let copies = sets.iter().filter_map(|set| {
-            let mut settings = of_user(set.access.users.get(name)?);
+            let mut settings = user_settings(set.access.users.get(name)?);
             settings.extend(
                 set.access
                     .acls
@@ -290,7 +291,7 @@ fn quotas_section(cx: &Context, sets: &[SetState]) -> Section {
             let copies = sets
                 .iter()
                 .filter_map(|set| set.access.quotas.get(name))
-                .map(|quotas| of_attributes(Some(quotas)));
+                .map(|quotas| settings_from_attributes(Some(quotas)));
             (
                 name.clone(),
                 json!(common_settings(cx, &format!("account {name}"), copies)),

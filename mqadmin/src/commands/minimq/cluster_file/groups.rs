@@ -13,7 +13,7 @@ use crate::connection::context::Context;
 use crate::operations::groups::{GroupUpdate, parse_retry_policy};
 use crate::operations::risks::Risk;
 use crate::operations::topics::prefixed_changes;
-use crate::queries::settings::of_group;
+use crate::queries::settings::settings_of_group;
 
 /// A group's name must fit into the name of its retry topic.
 const MAX_NAME_LEN: usize = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
@@ -57,10 +57,10 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             let path = [&["groups", name], risk.setting_path()].concat();
             plan.add_risk(cx, &format!("group {name}"), &path, &risk);
         }
-        let mut settings = of_group(&after);
+        let mut settings = settings_of_group(&after);
         // For a new group, show only the non-default settings, and validate its name.
         if before.is_none() {
-            let defaults = of_group(&default);
+            let defaults = settings_of_group(&default);
             settings.retain(|key, value| defaults.get(key) != Some(value));
             plan.ok_or_add_error(&["groups", name], name::check_group(name));
             if name.len() > MAX_NAME_LEN {
@@ -78,7 +78,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         plan.add_change(
             Some(set),
             format!("group {name}"),
-            before.map(of_group),
+            before.map(settings_of_group),
             &settings,
             Request::Group(after),
         );

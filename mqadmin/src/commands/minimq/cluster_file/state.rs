@@ -16,7 +16,7 @@ use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::brokers::config;
-use crate::queries::by_name::list_with;
+use crate::queries::by_name::list_including;
 use crate::queries::placements::in_catalog;
 use crate::queries::settings::account_quotas;
 
@@ -185,11 +185,11 @@ pub(super) async fn read(
         let mut groups = BTreeMap::new();
         if file.is_none_or(|file| !file.groups.is_empty()) {
             let names = file.iter().flat_map(|file| file.groups.keys());
-            groups = list_with(cx, addr, names.map(String::as_str)).await?;
+            groups = list_including(cx, addr, names.map(String::as_str)).await?;
         }
         let topics = file.iter().flat_map(|file| file.topics.keys());
         sets.push(SetState {
-            topics: list_with(cx, addr, topics.map(String::as_str)).await?,
+            topics: list_including(cx, addr, topics.map(String::as_str)).await?,
             groups,
             filters: filters.remove(&master.broker_name).unwrap_or_default(),
             access: read_access(cx, addr, file).await?,

@@ -12,7 +12,7 @@ use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::connection::context::Context;
 use crate::operations::topics::prefixed_changes;
-use crate::queries::settings::{Settings, of_attributes, of_user, policy_type};
+use crate::queries::settings::{Settings, policy_type, settings_from_attributes, user_settings};
 
 /// Plans one user of the file, with its policies, at each set. The file holds no password, only the name of an
 /// environment variable that has it.
@@ -81,8 +81,8 @@ fn plan_user(
         .get_or_insert_with(|| "unknown".to_owned());
     plan.ok_or_add_error(&["users", name], scratch_users.create(&with_password, true))?;
     let mut after = scratch_users.get(name).ok()??;
-    let mut old = before.map(of_user);
-    let mut new = of_user(&after);
+    let mut old = before.map(user_settings);
+    let mut new = user_settings(&after);
     // Send the password only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
@@ -175,7 +175,7 @@ fn policy_settings(acl: &AclInfo) -> Settings {
             added.trim().clone_into(rule);
         }
     }
-    of_attributes(Some(&rules))
+    settings_from_attributes(Some(&rules))
 }
 
 pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile) {
@@ -202,8 +202,8 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
                     ),
                 );
             }
-            let mut after = of_attributes(before);
-            after.extend(of_attributes(Some(&quotas)));
+            let mut after = settings_from_attributes(before);
+            after.extend(settings_from_attributes(Some(&quotas)));
             let request = Request::Quotas {
                 account: account.clone(),
                 changes,
@@ -211,7 +211,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             plan.add_change(
                 Some(set),
                 format!("quotas of {account}"),
-                before.map(|before| of_attributes(Some(before))),
+                before.map(|before| settings_from_attributes(Some(before))),
                 &after,
                 request,
             );
