@@ -52,9 +52,9 @@ impl Invocation<'_> {
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
         // Show the shared options after all in two cases: scripts written for RocketMQ read the help of flat commands,
-        // and `context add` (`SavesAccess`) exists to save these options.
+        // and `context add` (`SavesCredentials`) exists to save these options.
         let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
-        if is_for_script || self.spec.run.mode() == Mode::SavesAccess {
+        if is_for_script || self.spec.run.mode() == Mode::SavesCredentials {
             return parser;
         }
         let example = parser.get_after_help().cloned().unwrap_or_default();

@@ -25,7 +25,7 @@ pub(crate) fn ineffective_option_warnings(
         ("--timeout", common.timeout.is_some()),
         ("--parallel", common.parallel.is_some()),
     ];
-    if mode != Mode::SavesAccess {
+    if mode != Mode::SavesCredentials {
         options.extend([
             ("--access-key", common.own_access_key.is_some()),
             ("--secret-key", common.own_secret_key.is_some()),

@@ -14,9 +14,9 @@ use crate::options::common_args::CommonArgs;
 use crate::options::values::boolean;
 use crate::output::report::Report;
 
-/// Id of the hidden argument that collects stray words, so that they can be refused with advice instead of clap's
-/// error.
-pub(crate) const STRAY_WORDS: &str = "surplus";
+/// Id of a hidden argument that collects unexpected positional arguments, so that they can be refused with advice
+/// instead of clap's error.
+pub(crate) const UNEXPECTED_ARGS: &str = "surplus";
 
 pub(crate) type Outcome = Result<Report, Failure>;
 pub(crate) type CommandFuture<'c> = Pin<Box<dyn Future<Output = Outcome> + 'c>>;
@@ -35,11 +35,12 @@ pub(crate) struct CommandSpec {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Online,
-    /// Queries servers until it is interrupted. The value names the option that limits the run.
+    /// Queries servers until it is interrupted. The string is the name of the option with which the user can make it
+    /// end by itself.
     Endless(&'static str),
     Offline,
     /// Contacts no server, but saves the account and the TLS settings.
-    SavesAccess,
+    SavesCredentials,
 }
 
 /// A command's function `F`, which takes the options struct `A`.
@@ -50,7 +51,8 @@ pub(crate) struct Run<A, F> {
 }
 
 impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Run<A, F> {
-    /// The command's options are the fields of the function's second argument.
+    /// Wraps the function of a command that contacts servers. The command's options are the fields of the function's
+    /// second argument.
     pub(crate) const fn of(function: F) -> Self {
         Self::in_mode(Mode::Online, function)
     }
@@ -101,15 +103,17 @@ impl CommandSpec {
         let mut command = self
             .run
             .add_options(Command::new(self.name))
-            .mut_args(with_conventions);
+            .mut_args(with_rocketmq_value_parsing);
+        // Noun-verb commands share one spelling for each option, whereas RocketMQ's commands keep their original option
+        // names.
         if name.contains(' ') {
             command = command.mut_args(option_names::with_uniform_name);
         }
         let uses_short_o = command
             .get_arguments()
             .any(|arg| arg.get_short() == Some('o'));
-        // A command that takes any number of positional words has no stray ones.
-        let takes_words = command
+        // A command that takes any number of positional arguments has no unexpected ones.
+        let is_variadic = command
             .get_positionals()
             .any(|arg| matches!(arg.get_action(), ArgAction::Append));
         CommonArgs::augment_args(command)
@@ -117,7 +121,7 @@ impl CommandSpec {
                 Some("output") if !uses_short_o => arg.short('o'),
                 _ => arg,
             })
-            .args((!takes_words).then(|| Arg::new(STRAY_WORDS).num_args(0..).hide(true)))
+            .args((!is_variadic).then(|| Arg::new(UNEXPECTED_ARGS).num_args(0..).hide(true)))
             .bin_name(format!("mqadmin {name}"))
             .about(self.about)
             // Starts like the help of RocketMQ's `mqadmin`, because scripts look for that text.
@@ -134,7 +138,7 @@ impl CommandSpec {
 }
 
 /// As in RocketMQ's `mqadmin`, values are trimmed and may begin with a dash, and `true` is case-insensitive.
-fn with_conventions(mut arg: Arg) -> Arg {
+fn with_rocketmq_value_parsing(mut arg: Arg) -> Arg {
     if !takes_value(&arg) {
         return arg;
     }
@@ -157,7 +161,8 @@ pub(crate) fn has_type<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
-/// Whether an option is not one of [`CommonArgs`]. Only those have a help heading.
+/// Whether an option belongs to the command itself rather than to [`CommonArgs`]. Only the common options have a help
+/// heading.
 pub(crate) fn is_command_specific(arg: &Arg) -> bool {
     arg.get_help_heading().is_none()
 }

@@ -1,5 +1,7 @@
-//! Parses a command line, and refuses what would have no effect in any command: words that belong to no option, empty values, and
-//! options that exclude each other.
+//! Parses an `mqadmin` command line with clap, and applies the checks that all commands share. It refuses stray words
+//! that belong to no option, empty values, and conflicting options.
+//!
+//! An option of type `OrEmpty` may be empty, and the value of a `FreeText` option is not checked at all.
 
 use std::error::Error as _;
 
@@ -7,14 +9,15 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 
-use super::command::{STRAY_WORDS, has_type, is_command_specific, name_of, takes_value};
+use super::command::{UNEXPECTED_ARGS, has_type, is_command_specific, name_of, takes_value};
 use super::rocketmq_spellings::find_long_option;
 use crate::failure::Failure;
 use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
-    // Parse twice. The first pass reads all values as texts, so that a missing value is not reported as a wrong one.
-    // The second uses the real types.
+    // Parse twice. If the user omits a value, the next option may be taken as that value, and a typed parser would
+    // report it as malformed. So the first pass reads values as strings, which lets `check_value_present` report the omission.
+    // The second pass uses the real types.
     let untyped = command.clone().mut_args(|arg| {
         if is_command_specific(&arg) && takes_value(&arg) {
             arg.value_parser(ValueParser::string())
@@ -23,21 +26,21 @@ pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches
         }
     });
     command.build();
-    let texts = untyped
+    let untyped_matches = untyped
         .try_get_matches_from(words)
-        .map_err(|error| reworded(&command, error))?;
-    check_stray_words(&command, &texts)?;
+        .map_err(|error| reword_clap_error(&command, error))?;
+    check_stray_words(&command, &untyped_matches)?;
     for arg in command.get_arguments() {
         if is_command_specific(arg) && takes_value(arg) && !has_type::<FreeText>(arg) {
-            check_values(&command, arg, &texts)?;
+            check_value_present(&command, arg, &untyped_matches)?;
         }
     }
     let matches = command.try_get_matches_from_mut(words);
-    matches.map_err(|error| reworded(&command, error))
+    matches.map_err(|error| reword_clap_error(&command, error))
 }
 
-fn check_stray_words(command: &Command, texts: &ArgMatches) -> Result<(), Failure> {
-    let Ok(Some(word)) = texts.try_get_one::<String>(STRAY_WORDS) else {
+fn check_stray_words(command: &Command, untyped_matches: &ArgMatches) -> Result<(), Failure> {
+    let Ok(Some(word)) = untyped_matches.try_get_one::<String>(UNEXPECTED_ARGS) else {
         return Ok(());
     };
     // Do not print the word if it may be the rest of a secret with a blank in it.
@@ -51,9 +54,13 @@ fn check_stray_words(command: &Command, texts: &ArgMatches) -> Result<(), Failur
     )))
 }
 
-fn check_values(command: &Command, arg: &Arg, texts: &ArgMatches) -> Result<(), Failure> {
-    let name = as_typed(arg);
-    for value in texts
+fn check_value_present(
+    command: &Command,
+    arg: &Arg,
+    untyped_matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let name = display_name(arg);
+    for value in untyped_matches
         .get_many::<String>(arg.get_id().as_str())
         .unwrap_or_default()
     {
@@ -78,24 +85,26 @@ fn has_option(command: &Command, long: &str) -> bool {
     find_long_option(command, long).is_some()
 }
 
-fn as_typed(arg: &Arg) -> String {
+fn display_name(arg: &Arg) -> String {
     let dashes = if arg.is_positional() { "" } else { "--" };
     format!("{dashes}{}", name_of(arg))
 }
 
 /// Converts clap's errors about wrong values and conflicts to the form of a command's own usage errors.
-fn reworded(command: &Command, error: clap::Error) -> Failure {
-    let named = Vec::from_iter(
+fn reword_clap_error(command: &Command, error: clap::Error) -> Failure {
+    let args_in_error = Vec::from_iter(
         command
             .get_arguments()
             .filter(|arg| is_named_in_error(arg, &error)),
     );
     let failure = match (error.kind(), error.source()) {
         (ErrorKind::ValueValidation, Some(cause)) => match cause.downcast_ref::<WrongValue>() {
-            Some(wrong) => named.first().map(|arg| wrong.for_option(&as_typed(arg))),
+            Some(wrong) => args_in_error
+                .first()
+                .map(|arg| wrong.for_option(&display_name(arg))),
             None => Some(Failure::Usage(cause.to_string())),
         },
-        (ErrorKind::ArgumentConflict, _) => conflict(command, &named),
+        (ErrorKind::ArgumentConflict, _) => conflict_failure(command, &args_in_error),
         _ => None,
     };
     failure.unwrap_or(Failure::Syntax(error))
@@ -112,19 +121,19 @@ fn is_named_in_error(arg: &Arg, error: &clap::Error) -> bool {
         })
 }
 
-/// Reports a conflict between two of the `named` options. The option that declares the conflict is reported as having
-/// no effect.
-fn conflict(command: &Command, named: &[&Arg]) -> Option<Failure> {
-    named
+/// Builds the usage error for a conflict between two of the given options. It says that the option that declares the
+/// conflict has no effect.
+fn conflict_failure(command: &Command, args_in_error: &[&Arg]) -> Option<Failure> {
+    args_in_error
         .iter()
         .filter(|arg| is_command_specific(arg))
         .find_map(|ineffective| {
             let mut others = command.get_arg_conflicts_with(ineffective).into_iter();
-            let other = others.find(|other| named.contains(other))?;
+            let other = others.find(|other| args_in_error.contains(other))?;
             Some(Failure::Usage(format!(
                 "{} has no effect with {}: give only one of them",
-                as_typed(ineffective),
-                as_typed(other)
+                display_name(ineffective),
+                display_name(other)
             )))
         })
 }

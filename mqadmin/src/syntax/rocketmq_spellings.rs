@@ -8,7 +8,8 @@ use jiff::civil;
 use super::command::{has_type, is_command_specific, takes_value};
 use crate::options::times::{self, Moment};
 
-/// Converts the words after the command's name to a whole line for its parser.
+/// Rewrites `words`, the arguments after the command's name. Returns the argument list for clap, starting with that
+/// name.
 pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
     let mut line = vec![command.get_name().to_owned()];
     let mut words = words.iter().peekable();
@@ -19,8 +20,8 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
             break;
         }
         let word = disambiguate_short_option(command, word, words.peek().map(|next| next.as_str()))
-            .unwrap_or_else(|| long_option(command, word));
-        let option = last_option(command, &word);
+            .unwrap_or_else(|| with_double_dash(command, word));
+        let option = trailing_option(command, &word);
         line.push(word);
         match option {
             Some(option) if takes_value(option) => {
@@ -37,8 +38,8 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
     line
 }
 
-/// Some short options mean something else in RocketMQ 5 than they do here. Returns the long option to use instead of
-/// `word` if the value shows that the other meaning is intended.
+/// Resolves the short options that have two meanings, one in RocketMQ 5 and another in this tool, by looking at their
+/// value. Returns the long option that replaces `word`, or `None` to keep the meaning that clap gives it.
 fn disambiguate_short_option(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
     let (letter, attached) = word.split_at_checked(2)?;
     let attached = attached.trim_start_matches('=');
@@ -63,8 +64,9 @@ pub(crate) fn find_long_option<'c>(command: &'c Command, name: &str) -> Option<&
     })
 }
 
-/// The option with which a word ends. `None` if it ends with a value, as `-tOrders` does.
-fn last_option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
+/// The last option in `word`, which may be a long option or a group of short ones. `None` if the word is not a known
+/// option or ends with a value, as `-tOrders` does.
+fn trailing_option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
     if let Some(long) = word.strip_prefix("--") {
         return find_long_option(command, long);
     }
@@ -84,8 +86,9 @@ fn last_option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
     last
 }
 
-/// Converts `-topic` to `--topic`: a long name after a single dash, unless it is a group of one-letter options.
-fn long_option(command: &Command, word: &str) -> String {
+/// Converts `-topic` to `--topic`. Of the options that all commands share, only `-namesrvAddr` is converted. Any other
+/// word is returned unchanged.
+fn with_double_dash(command: &Command, word: &str) -> String {
     let name = word
         .strip_prefix('-')
         .and_then(|rest| rest.split('=').next());

@@ -39,7 +39,7 @@ pub(crate) const NOUN: Noun = Noun {
             about: "Save name servers, an account and TLS settings under a name",
             example: "context add staging -n mq.example.com:9876 --credentials tools.yml --tls",
             confirmation: None,
-            run: &Run::in_mode(Mode::SavesAccess, async |cx, args: &AddArgs| {
+            run: &Run::in_mode(Mode::SavesCredentials, async |cx, args: &AddArgs| {
                 ready(add(cx, args)).await
             }),
         }),
