@@ -45,12 +45,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 fn start(arguments: &Arguments) -> Result<(), String> {
     let options = &arguments.options;
-    let config = load(options)?;
+    let config = load_config(options)?;
+    // With a print option, only print the configuration.
     if options.prints(&config) {
         return Ok(());
     }
     if arguments.test {
-        return options.test(&config, || check(&config.get()));
+        return options.test(&config, || check_startup(&config.get()));
     }
     let logging = logging::init(&config.get().logging, "namesrv").map_err(error_text)?;
     options.announce_file();
@@ -64,33 +65,38 @@ fn start(arguments: &Arguments) -> Result<(), String> {
 }
 
 /// Runs the startup checks on folders, files, TLS and the listen address, for `--test`.
-fn check(keys: &NamesrvConfig) -> Result<(), String> {
-    let folders = [keys.kv_config_path.parent(), keys.logging.folder.as_deref()]
-        .into_iter()
-        .flatten();
-    let raft_folder = keys
+fn check_startup(settings: &NamesrvConfig) -> Result<(), String> {
+    let folders = [
+        settings.kv_config_path.parent(),
+        settings.logging.folder.as_deref(),
+    ]
+    .into_iter()
+    .flatten();
+    let raft_folder = settings
         .enable_controller_in_namesrv
-        .then_some(&*keys.controller_store_path);
+        .then_some(&*settings.controller_store_path);
     folders
         .chain(raft_folder)
         .try_for_each(program::check_folder)?;
-    atomic_file::check(&keys.kv_config_path, KvConfigTable::from_json).map_err(error_text)?;
-    if keys.acl_enable {
-        AccessControl::read(access_settings(keys), Clock::system()).map_err(error_text)?;
+    atomic_file::check(&settings.kv_config_path, KvConfigTable::from_json).map_err(error_text)?;
+    if settings.acl_enable {
+        AccessControl::read(access_settings(settings), Clock::system()).map_err(error_text)?;
     }
-    keys.tls()
+    settings
+        .tls()
         .check()
-        .and_then(|()| keys.client_tls().check())
+        .and_then(|()| settings.client_tls().check())
         .map_err(error_text)?;
-    let addr = keys.listen_addr().map_err(error_text)?;
+    let addr = settings.listen_addr().map_err(error_text)?;
     program::check_address(addr).map_err(|error| error_text(cannot_listen(&addr, &error)))
 }
 
-fn load(options: &program::Options) -> Result<Config<NamesrvConfig>, String> {
+fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, String> {
     let sources = options.sources()?;
     let config =
         Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).map_err(error_text)?;
-    // As in RocketMQ, changes are stored in the file of `-c`, unless a key names another one.
+    // Choose the file to which runtime configuration changes are saved. As in RocketMQ, it is `configStorePath` if that
+    // key is set or there is no `-c` file, and otherwise the `-c` file.
     if options.config_file.is_none() || config.origin("configStorePath") != Origin::Default {
         config.store_in(config.get().config_store_path.clone());
     }
@@ -106,9 +112,9 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
         let log_handle = logging.clone();
         let running = NameServer::start_with(
             config.clone(),
-            Box::new(move |update, keys| {
+            Box::new(move |update, settings| {
                 if update.changed("logLevel")
-                    && let Err(error) = log_handle.set_level(&keys.logging.level)
+                    && let Err(error) = log_handle.set_level(&settings.logging.level)
                 {
                     tracing::error!("{error}");
                 }
@@ -128,8 +134,8 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
             }
             ending = running.ended() => Some(ending),
         };
-        let drain = Duration::from_millis(config.get().shutdown_drain_time.into());
-        program::close_connections(drain, running.stop(drain)).await;
+        let drain_timeout = Duration::from_millis(config.get().shutdown_drain_time.into());
+        program::close_connections(drain_timeout, running.stop(drain_timeout)).await;
         match ending {
             None => return Ok(()),
             Some(Ending::Failed(reason)) => return Err(reason),

@@ -1,6 +1,12 @@
 //! The name server's configuration keys, with RocketMQ's names and defaults (`NamesrvConfig` of RocketMQ 4.9.8), and
 //! the list of keys that no request may change. "Name servers that agree" form a Raft group, which elects the brokers'
 //! masters.
+//!
+//! A "set" is a broker set: a master and its slaves. An "order configuration" is the fixed list of brokers and queue
+//! counts of an ordered topic. The doc comments of the keys are also their user documentation.
+//!
+//! Each key is declared as `field: type = default, "keyName", flags`. A `mutable` key can be changed at run time, and
+//! an `ignored` key is accepted only for compatibility with RocketMQ.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -239,7 +245,8 @@ impl NamesrvConfig {
         Limits {
             connections: self.max_connections,
             idle: Duration::from_secs(self.server_channel_max_idle_time_seconds.into()),
-            // Registrations may be as large as a frame. Answers are small, or share their body with answers to other clients.
+            // The limit of unsent answers per connection. It can be low, because answers are small or share their body
+            // with answers to other clients.
             outbox_bytes: 32 << 20,
             // Incomplete incoming frames and unsent answers, of all connections together. Each is also capped at a
             // quarter of the available memory.
@@ -249,7 +256,7 @@ impl NamesrvConfig {
         }
     }
 
-    /// The limits and rules of the registry.
+    /// The limits and rules for the registry of brokers and their topics.
     pub fn rules(&self) -> Rules {
         Rules {
             max_topics: self.max_topics,

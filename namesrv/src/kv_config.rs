@@ -11,10 +11,11 @@ use minimq_common::atomic_file::{self, AtomicFileError, Origin};
 use minimq_protocol::body::{BodyError, Flavour, KvConfigTable, KvTable};
 use parking_lot::Mutex;
 
-/// Namespace of the order configurations: by topic, `broker:queues;…`.
+/// The namespace that fixes the queues of ordered topics. A key is a topic, and its value lists the queue count at each
+/// broker, as in `broker-a:4;broker-b:4`.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
-/// By namespace and key.
+/// Namespace → key → value.
 type Table = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The table and its file.
@@ -24,7 +25,7 @@ pub struct KvConfig {
     max_bytes: usize,
     table: ArcSwap<Table>,
     /// Locked during a change.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 /// Why a change was not made.
@@ -47,7 +48,7 @@ pub enum KvError {
 
 /// Why a file is not a KV configuration.
 #[derive(Debug, thiserror::Error)]
-enum NotATable {
+enum ParseTableError {
     #[error(transparent)]
     Json(#[from] BodyError),
     #[error("it has no configTable")]
@@ -63,7 +64,7 @@ impl KvConfig {
         let read = atomic_file::read_with_fallback(&path, |bytes| {
             KvConfigTable::from_json(bytes)?
                 .config_table
-                .ok_or(NotATable::NoTable)
+                .ok_or(ParseTableError::NoTable)
         })?;
         let mut table = Table::default();
         if let Some(read) = read {
@@ -76,7 +77,7 @@ impl KvConfig {
             path,
             max_bytes,
             table: ArcSwap::from_pointee(table),
-            writing: Mutex::new(()),
+            write_lock: Mutex::new(()),
         })
     }
 
@@ -106,7 +107,7 @@ impl KvConfig {
         Some(keys.join(";"))
     }
 
-    /// The order configurations, encoded for the answer to a registration.
+    /// The namespace `ORDER_TOPIC_CONFIG`, encoded as the body of the answer to a broker's registration.
     pub fn order_topics(&self) -> Option<Bytes> {
         Some(self.list(ORDER_TOPIC_CONFIG)?.to_wire().into())
     }
@@ -158,13 +159,15 @@ impl KvConfig {
         }
     }
 
+    /// Applies `change` to a copy of the table, writes it to the file, and then publishes it. A change that does not
+    /// grow the table is allowed even above the size limit.
     fn change(&self, change: impl FnOnce(&mut Table)) -> Result<(), KvError> {
-        let _one_at_a_time = self.writing.lock();
+        let _one_at_a_time = self.write_lock.lock();
         let mut table = (**self.table.load()).clone();
-        let before = size(&table);
+        let len_before = size(&table);
         change(&mut table);
         let len = size(&table);
-        if len > self.max_bytes && len > before {
+        if len > self.max_bytes && len > len_before {
             return Err(KvError::TooLarge {
                 len,
                 limit: self.max_bytes,

@@ -1,4 +1,5 @@
-//! Metrics and health of a name server.
+//! Prometheus metrics (`figures`) and health checks of a name server. `trouble` is its most severe problem. `consensus`
+//! is its member of the Raft group that elects broker masters, if that is enabled.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -10,8 +11,10 @@ use crate::catalog::CommandLog;
 use crate::handler::State;
 
 impl State {
-    /// The name server's health problems, without those of an enclosing `minimq node`, which tools get from the broker.
+    /// The name server's own health problems. If it shares a `minimq node` process with a broker, that process's
+    /// problems are left out, because admin tools get them from the broker.
     pub(crate) fn own_problems(&self) -> ProblemList {
+        // `add` ignores a `None`, so each problem is listed only while its condition holds.
         let mut problems = ProblemList::default();
         let stopping = self
             .stopping
@@ -22,11 +25,11 @@ impl State {
             .is_warming_up()
             .then_some("the name server waits for the masters to register");
         problems.add(Impact::NotReady, ProblemKind::Registration, warming_up);
-        let keys = self.config.to_arc();
+        let config = self.config.to_arc();
         problems.add(
             Impact::NotReady,
             ProblemKind::Tls,
-            minimq_common::tls::trouble(&*keys),
+            minimq_common::tls::trouble(&*config),
         );
         if let Some(consensus) = &self.consensus {
             problems.add(
@@ -48,8 +51,9 @@ impl State {
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");
             problems.add(Impact::NotReady, ProblemKind::Elections, joining);
-            // Only degraded, not unready: routes are still served, and the peers needed for a leader may be started
-            // only once this name server is ready.
+            // Lacking a leader is only a degradation, since routes are still served. Reporting "not ready" could
+            // deadlock a deployment that starts the next name server only when this one is ready: a majority would
+            // never form.
             let leaderless = consensus
                 .leader()
                 .is_none()
@@ -58,7 +62,7 @@ impl State {
         }
         problems.extend(security_warnings(
             self.access.as_deref(),
-            &keys.client_tls(),
+            &config.client_tls(),
         ));
         problems
     }
@@ -75,9 +79,10 @@ impl Monitored for State {
 
     fn problems(&self) -> ProblemList {
         let mut problems = self.own_problems();
-        // Include the node's problems: while its broker starts or stops, a health probe can reach only this port.
-        if let Some(of_node) = &self.node_problems {
-            problems.extend(of_node.borrow().problems.clone());
+        // Include the problems of the enclosing `minimq node`: while its broker starts or stops, a health probe can
+        // reach only the name server's port.
+        if let Some(node_problems) = &self.node_problems {
+            problems.extend(node_problems.borrow().problems.clone());
         }
         problems
     }

@@ -1,5 +1,6 @@
-//! Tracks the proxies that report to this name server. A proxy has no account, so anybody can report. The list is
-//! therefore only displayed to operators: no route comes from it, and nothing connects to its addresses.
+//! Tracks the gRPC proxies that send periodic status reports to this name server. Reports are not authenticated, so
+//! anybody can send one. The list is therefore only displayed to operators: no route comes from it, and nothing
+//! connects to its addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -7,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use minimq_common::internal::escape_line;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
 
-/// A proxy that is silent for this long is listed as away. Proxies report every 5 s.
+/// A proxy that is silent for this long is listed as "away" (presumably down). Proxies report every 5 s.
 const AWAY_AFTER_MS: i64 = 20_000;
 /// A proxy that is silent for this long is dropped, because it may have been replaced by one at another address.
 const EXPIRE_AFTER_MS: i64 = 600_000;
@@ -27,7 +28,7 @@ struct Entry {
 pub(crate) struct Proxies(BTreeMap<(IpAddr, SocketAddr), Entry>);
 
 impl Proxies {
-    pub(crate) fn report(
+    pub(crate) fn record_report(
         &mut self,
         body: &[u8],
         sender: IpAddr,
@@ -43,13 +44,15 @@ impl Proxies {
         let Ok(mut addr) = report.addr.parse::<SocketAddr>() else {
             return Err("the report of a proxy needs its ip:port in addr".to_owned());
         };
+        // A wildcard address, or the loopback address of another host, does not identify the proxy. Use the IP that the
+        // report came from.
         if addr.ip().is_unspecified() || (addr.ip().is_loopback() && !sender.is_loopback()) {
             addr.set_ip(sender);
         }
         if !self.0.contains_key(&(sender, addr)) {
             self.remove_expired(now_ms);
-            let of_host = self.0.keys().filter(|(host, _)| *host == sender).count();
-            if self.0.len() >= MAX_PROXIES || of_host >= MAX_PROXIES_PER_HOST {
+            let proxies_of_sender = self.0.keys().filter(|(host, _)| *host == sender).count();
+            if self.0.len() >= MAX_PROXIES || proxies_of_sender >= MAX_PROXIES_PER_HOST {
                 return Err(format!(
                     "a name server lists {MAX_PROXIES} proxies, and {MAX_PROXIES_PER_HOST} of one host"
                 ));
@@ -67,11 +70,12 @@ impl Proxies {
         Ok(())
     }
 
-    /// Removes the connection's proxy if it has announced its stop. Otherwise it is listed as away.
+    /// Handles a closed connection. A proxy whose last report on it announced a shutdown is removed. Any other proxy
+    /// that used it stays listed, as away.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.0.retain(|_, entry| {
-            let has_ended = entry.connection.take_if(|id| *id == connection).is_some();
-            !(has_ended && entry.report.is_stopping)
+            let used_this_connection = entry.connection.take_if(|id| *id == connection).is_some();
+            !(used_this_connection && entry.report.is_stopping)
         });
     }
 
@@ -100,7 +104,7 @@ mod tests {
 
     fn report(proxies: &mut Proxies, host: u8, port: usize, now_ms: i64) -> Result<(), String> {
         let body = format!(r#"{{"addr":"0.0.0.0:{port}","version":"1\n2"}}"#);
-        proxies.report(body.as_bytes(), [192, 0, 2, host].into(), 1, now_ms)
+        proxies.record_report(body.as_bytes(), [192, 0, 2, host].into(), 1, now_ms)
     }
 
     #[test]
@@ -121,7 +125,7 @@ mod tests {
         let large = format!(r#"{{"addr":"0.0.0.0:1","trouble":"{:1024}"}}"#, "");
         for body in ["", "{}", r#"{"addr":"here"}"#, &large] {
             proxies
-                .report(body.as_bytes(), [192, 0, 2, 1].into(), 1, 0)
+                .record_report(body.as_bytes(), [192, 0, 2, 1].into(), 1, 0)
                 .unwrap_err();
         }
         for host in 0..16 {

@@ -1,4 +1,7 @@
 //! Starts and stops a name server, and runs its periodic tasks.
+//!
+//! Besides serving routes, name servers may form a Raft group. That group elects the master of each *broker set* (a
+//! master and its slaves), and stores each cluster's *catalog*, the cluster-wide settings such as topics and groups.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,10 +29,11 @@ use crate::internal::Embedding;
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
 
-/// Time from the start to the first search for silent brokers.
+/// Time from the start to the first scan for brokers whose registration has expired.
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
 /// The initial delay and the interval for logging the KV configuration.
-const KV_LOG: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(600));
+const KV_LOG_DELAY_AND_INTERVAL: (Duration, Duration) =
+    (Duration::from_secs(60), Duration::from_secs(600));
 /// How often the configurations of ordered topics are migrated from the KV file to the catalogs (the replicated cluster
 /// settings).
 const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,7 +64,7 @@ pub enum StartError {
 #[derive(Debug, Clone, Copy)]
 pub struct NameServer;
 
-/// A running name server. It continues when this is dropped.
+/// A handle to a running name server. Dropping the handle does not stop the server.
 pub struct Running {
     server: ServerHandle,
     state: Arc<State>,
@@ -68,10 +72,11 @@ pub struct Running {
     monitoring: Option<Monitoring>,
 }
 
-/// What a name server knows of the `minimq node` in which it runs.
+/// Extra inputs for a name server that runs inside `minimq node`, one process with all server roles.
 #[derive(Debug, Clone)]
 pub struct InNode {
-    /// The size of a broker set, whose first master is elected as soon as that many brokers have reported.
+    /// The expected number of brokers in a set. A set's first master is elected as soon as that many have sent a
+    /// heartbeat.
     pub set_size: usize,
     /// What keeps the node from being ready.
     pub problems: watch::Receiver<ProblemList>,
@@ -116,29 +121,30 @@ impl NameServer {
             deployment,
         } = embedding;
         let set_size = node.as_ref().map(|node| node.set_size);
-        let keys = config.to_arc();
-        let max_kv_bytes = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
-        let kv = KvConfig::load(keys.kv_config_path.clone(), max_kv_bytes)?;
+        let config_values = config.to_arc();
+        let max_kv_bytes =
+            usize::try_from(config_values.max_kv_config_size.0).unwrap_or(usize::MAX);
+        let kv = KvConfig::load(config_values.kv_config_path.clone(), max_kv_bytes)?;
         let has_broker_users = users.is_some();
-        let access = if keys.acl_enable || has_broker_users {
-            let settings = crate::handler::access_settings(&keys);
+        let access = if config_values.acl_enable || has_broker_users {
+            let settings = crate::handler::access_settings(&config_values);
             Some(Arc::new(AccessControl::open_kinds(
                 settings,
-                keys.acl_enable,
+                config_values.acl_enable,
                 users,
                 Clock::system(),
             )?))
         } else {
             None
         };
-        let consensus = match keys.peers()? {
+        let consensus = match config_values.peers()? {
             Some((id, peers)) => {
-                let client = consensus::client(&keys);
+                let client = consensus::client(&config_values);
                 let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
                 Some(Consensus::open(
                     id,
                     peers,
-                    &keys,
+                    &config_values,
                     client,
                     Brokers::with_heartbeat_timeout(heartbeat_timeout_ms).with_set_size(set_size),
                     access.is_some(),
@@ -146,7 +152,7 @@ impl NameServer {
             }
             None => None,
         };
-        let registry = Registry::new(keys.rules());
+        let registry = Registry::new(config_values.rules());
         let state = Arc::new(State {
             view: registry.view().clone(),
             registry: Mutex::new(registry),
@@ -163,37 +169,42 @@ impl NameServer {
             open_sets: Default::default(),
             order_lock: Mutex::default(),
             registered: DashMap::new(),
-            slow_permits: Semaphore::new(keys.max_slow_requests),
-            waiting_permits: Semaphore::new(keys.max_waiting_requests),
+            slow_permits: Semaphore::new(config_values.max_slow_requests),
+            waiting_permits: Semaphore::new(config_values.max_waiting_requests),
             started: Instant::now(),
             stopping: AtomicBool::new(false),
             on_update,
             config,
         });
         let server = ServerConfig {
-            addrs: vec![keys.listen_addr()?],
-            limits: keys.limits(),
-            tls: keys.tls(),
+            addrs: vec![config_values.listen_addr()?],
+            limits: config_values.limits(),
+            tls: config_values.tls(),
         };
         let handler = Arc::new(Handler(state.clone()));
         let server = Server::bind(server, handler).map_err(StartError::Listen)?;
-        let listens = server.local_addrs().first();
+        let listen_addr = server.local_addrs().first();
         let node = Node {
             cluster: None,
             kind: "nameserver",
-            id: listens.map(ToString::to_string).unwrap_or_default(),
+            id: listen_addr.map(ToString::to_string).unwrap_or_default(),
         };
-        let monitoring =
-            Monitoring::of_server(&server, &state, &keys.monitoring, keys.metrics_port, node)
-                .map_err(|error| StartError::Listen(io::Error::other(error)))?;
+        let monitoring = Monitoring::of_server(
+            &server,
+            &state,
+            &config_values.monitoring,
+            config_values.metrics_port,
+            node,
+        )
+        .map_err(|error| StartError::Listen(io::Error::other(error)))?;
         let running = Running {
             monitoring,
             server: server.spawn(),
             state,
             stop: CancellationToken::new(),
         };
-        running.warn_if_open();
-        running.spawn_timers(&keys);
+        running.warn_about_acl_settings();
+        running.spawn_timers(&config_values);
         if let Some(consensus) = &running.state.consensus {
             tokio::spawn(consensus.clone().run(running.stop.clone()));
         }
@@ -229,7 +240,7 @@ impl Running {
         self.server.connection_count()
     }
 
-    /// Returns the reason when this name server cannot take part in elections any more, and needs a new start.
+    /// Waits until this name server can no longer take part in elections and must be restarted. Returns the reason.
     #[doc(hidden)]
     pub async fn ended(&self) -> Ending {
         match &self.state.consensus {
@@ -238,11 +249,11 @@ impl Running {
         }
     }
 
-    /// Why this name server has no part in elections at the moment.
+    /// Why this name server cannot take part in elections at the moment, or `None` if it can.
     #[doc(hidden)]
     pub fn why_no_vote(&self) -> Option<String> {
         let consensus = self.state.consensus.as_ref()?;
-        let general = match (consensus.leader(), consensus.is_voter()) {
+        let fallback_reason = match (consensus.leader(), consensus.is_voter()) {
             (Some(_), true) if self.state.is_warming_up() => "it waits for the masters to register",
             (Some(_), true) => return None,
             (Some(_), false) => "it is joining the other name servers",
@@ -252,11 +263,12 @@ impl Running {
             consensus
                 .disk_full_problem()
                 .or_else(|| consensus.membership_problem())
-                .unwrap_or_else(|| general.to_owned()),
+                .unwrap_or_else(|| fallback_reason.to_owned()),
         )
     }
 
-    /// Whether clients find the master of this set here, and its queues of this topic. A set that drains need not offer the topic.
+    /// Whether this name server's routes include the master of `set`, and the set's queues of `topic` if one is given.
+    /// The topic is not required of a set that the catalog marks as inactive, such as one being drained.
     #[doc(hidden)]
     pub fn routes_to(&self, cluster: &str, set: &str, topic: Option<&str>) -> bool {
         let view = &self.state.view;
@@ -286,7 +298,7 @@ impl Running {
         self.server.shutdown(drain).await
     }
 
-    fn warn_if_open(&self) {
+    fn warn_about_acl_settings(&self) {
         let addr = self.local_addr();
         if self.state.access.is_none() && !addr.ip().is_loopback() {
             tracing::warn!(
@@ -303,12 +315,16 @@ impl Running {
         }
     }
 
-    fn spawn_timers(&self, keys: &NamesrvConfig) {
-        let period = Duration::from_millis(keys.scan_not_active_broker_interval);
+    fn spawn_timers(&self, config_values: &NamesrvConfig) {
+        let period = Duration::from_millis(config_values.scan_not_active_broker_interval);
         let state = self.state.clone();
         self.spawn_periodic(FIRST_SCAN_DELAY.min(period), period, move || state.scan());
         let state = self.state.clone();
-        self.spawn_periodic(KV_LOG.0, KV_LOG.1, move || state.kv.log());
+        self.spawn_periodic(
+            KV_LOG_DELAY_AND_INTERVAL.0,
+            KV_LOG_DELAY_AND_INTERVAL.1,
+            move || state.kv.log(),
+        );
         if self.state.consensus.is_some() {
             let state = self.state.clone();
             self.spawn_periodic(
@@ -327,14 +343,14 @@ impl Running {
     /// Runs `work` regularly on a thread that may block, until the server stops.
     fn spawn_periodic(
         &self,
-        first: Duration,
+        initial_delay: Duration,
         period: Duration,
         work: impl Fn() + Send + Sync + 'static,
     ) {
         let stop = self.stop.clone();
         let work = Arc::new(work);
         tokio::spawn(async move {
-            let mut ticks = tokio::time::interval_at(Instant::now() + first, period);
+            let mut ticks = tokio::time::interval_at(Instant::now() + initial_delay, period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {

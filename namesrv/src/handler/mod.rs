@@ -307,7 +307,7 @@ impl State {
                 let sender = connection.peer().ip().to_canonical();
                 self.proxies
                     .lock()
-                    .report(&request.body, sender, connection.id(), self.now_ms())
+                    .record_report(&request.body, sender, connection.id(), self.now_ms())
                     .map_err(Refusal::error)?;
                 Ok(success(request))
             }
