@@ -1,5 +1,8 @@
-//! Tracks how far each broker set (a master and its slaves) has applied its cluster's catalog of settings, as reported
-//! in its last poll. This state is only in the leading name server's memory.
+//! Tracks how far each broker set (a master and its slaves) has applied its cluster's catalog.
+//!
+//! The catalog is the versioned store of cluster-wide settings on the name servers. Each set *follows* it by polling,
+//! and reports its progress in every poll. The reports are kept only in the leading name server's memory. A `Version`
+//! has the id of a catalog and a revision number; revisions are comparable only under the same id.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +11,13 @@ use tokio::time::Instant;
 
 /// Maximum number of sets tracked per cluster. Beyond it, the set that has been silent longest is evicted.
 pub(super) const MAX_SETS: usize = 1024;
+/// Limits on `Progress::pending`, the lines of text in which a set tells operators what it could not apply.
 const MAX_PENDING_LINES: usize = 8;
 const MAX_LINE_CHARS: usize = 500;
 
 #[derive(Debug, Default)]
 pub(super) struct Followers {
+    /// The last report, by cluster name and then by set name.
     by_cluster: BTreeMap<String, BTreeMap<String, Report>>,
 }
 
@@ -63,8 +68,8 @@ impl Followers {
             .collect()
     }
 
-    /// Whether the set's release supports order configurations in topic entries. `None` if the set has not reported to
-    /// this leader.
+    /// Whether the set's software release understands the field `order` (the configuration of an ordered topic) in the
+    /// catalog's topics. `None` if the set has not reported to this leader.
     pub(super) fn supports_order(&self, cluster: &str, set: &str) -> Option<bool> {
         Some(self.by_cluster.get(cluster)?.get(set)?.progress.knows_order)
     }
@@ -76,8 +81,9 @@ impl Followers {
             .is_some_and(|applied| applied.id == version.id && applied.revision >= version.revision)
     }
 
-    /// Fails if a set has applied a later revision than `version`. Name servers restored from an old backup must not
-    /// reuse such revision numbers for different changes.
+    /// Fails if a set has applied a later revision than `version`, the name servers' current one. That happens if the
+    /// name servers were restored from an old backup. New changes would then reuse revision numbers that the set has
+    /// already applied.
     pub(super) fn check_none_is_ahead(
         &self,
         cluster: &str,

@@ -7,7 +7,7 @@ use minimq_protocol::header::GetMetaDataResponse;
 use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 use tokio::sync::watch;
 
-use super::server::{CatalogServer, CommandLog, REQUEST_CODES, announce};
+use super::server::{CatalogServer, CommandLog, REQUEST_CODES, with_catalog_clusters};
 use super::state::{CatalogCommand, Catalogs};
 
 /// The name servers' handling of catalogs, without Raft, disk and sockets. Every sender counts as an admin.
@@ -55,7 +55,7 @@ impl LocalCatalogs {
     /// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request
     /// (106).
     pub fn announce(&self, answer: Command) -> Command {
-        announce(
+        with_catalog_clusters(
             answer,
             self.catalogs
                 .borrow()

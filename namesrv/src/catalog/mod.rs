@@ -25,5 +25,7 @@ mod users;
 
 pub use local::LocalCatalogs;
 pub(crate) use order::OrderChange;
-pub(crate) use server::{CatalogServer, CommandLog, REQUEST_CODES, announce, is_change};
+pub(crate) use server::{
+    CatalogServer, CommandLog, REQUEST_CODES, is_change, with_catalog_clusters,
+};
 pub(crate) use state::{CatalogCommand, Catalogs, Overtaken};

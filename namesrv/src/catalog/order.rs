@@ -1,6 +1,9 @@
 //! Reads and changes order configurations in the catalogs (the shared settings of clusters). An order configuration
 //! such as `broker-a:4;broker-b:4` fixes the broker sets and queue counts over which producers spread the keys of an
 //! ordered topic. It is stored in the topic's entry; if several clusters have the topic, one entry holds it for all.
+//!
+//! A "set" is a broker set: a master and its slaves. It is active unless it is being drained or has been retired. A
+//! resize changes an ordered topic's queues, and pauses its sends meanwhile.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -98,7 +101,7 @@ impl Catalogs {
             .filter_map(|(topic, _)| Some((topic.to_owned(), self.order_of(topic)?)))
     }
 
-    /// The queues of an ordered topic at its active sets, whether these run or not.
+    /// The queues of an ordered topic at its active sets, even those that are down.
     pub(crate) fn ordered_queues(&self, topic: &str) -> Vec<QueueData> {
         let Some(CatalogTopic { catalog, entry, .. }) = self
             .find_topic(topic)
@@ -120,8 +123,9 @@ impl Catalogs {
         queues.collect()
     }
 
-    /// Returns the value to store when a tool asks to replace `old` with `requested`. RocketMQ's
-    /// `updateTopic -c -o true` lists every set of the cluster, inactive ones included, in arbitrary order.
+    /// Returns the value to store when a tool asks to replace `old` with `requested`: without inactive sets, and
+    /// unchanged if it is only reordered. This is needed because RocketMQ's `updateTopic -c -o true` lists every set of
+    /// the cluster, in arbitrary order.
     pub(crate) fn corrected_order(
         &self,
         topic: &str,
@@ -132,7 +136,7 @@ impl Catalogs {
         let Some(CatalogTopic { catalog, entry, .. }) = self.find_topic(topic) else {
             return Ok(requested.to_owned());
         };
-        // While a resize has paused the topic, the resize alone chooses the sets.
+        // Drop inactive sets, except during a resize, whose choice of sets is taken as it is.
         if !entry.is_paused() {
             parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
         }
@@ -149,7 +153,9 @@ impl Catalogs {
             .unwrap_or_else(|| Vec::from_iter(parts.iter().map(Part::to_string)).join(";")))
     }
 
-    /// The cluster whose catalog takes the change, and the proposal. `None`: no catalog can hold the topic's order now.
+    /// Builds the catalog proposal for a change, and returns it with the name of the catalog's cluster. Returns `None`
+    /// if no catalog has the topic, or if some broker set cannot handle the `order` field yet. `followers` holds what
+    /// the brokers have reported to this leader.
     pub(super) fn propose_order(
         &self,
         topic: &str,
@@ -161,14 +167,21 @@ impl Catalogs {
             catalog,
             mut entry,
         } = self.find_topic(topic)?;
-        // Add the field `order` to an entry only if all broker sets in use run a release that supports it. A set that
-        // has not reported to this leader is assumed to, except for `Adopt`, which can be postponed until it reports.
-        let can_wait = matches!(change, OrderChange::Adopt(_));
-        let is_ready = |set| {
+        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. For a
+        // set that has not reported to this leader yet, that is unknown. An operator's change then assumes support,
+        // whereas `Adopt` is postponed.
+        let can_be_postponed = matches!(change, OrderChange::Adopt(_));
+        let accepts_order_field = |set| {
             catalog.state_of(set) == SetState::Retired
-                || followers.supports_order(cluster, set).unwrap_or(!can_wait)
+                || followers
+                    .supports_order(cluster, set)
+                    .unwrap_or(!can_be_postponed)
         };
-        if entry.order.is_none() && !catalog.of_kind(Kind::Set).all(|(set, _)| is_ready(set)) {
+        if entry.order.is_none()
+            && !catalog
+                .of_kind(Kind::Set)
+                .all(|(set, _)| accepts_order_field(set))
+        {
             return None;
         }
         let order = match change {

@@ -1,6 +1,9 @@
-//! Validates requests to change a catalog (a cluster's shared settings), and turns them into commands for the Raft log.
-//! A *proposal* edits an existing catalog. *Staging* builds a new one as a draft, in three steps: begin, add and
-//! publish. Refused requests never reach the log.
+//! Validates requests to change a catalog (a cluster's shared settings, as keys and values), and turns them into
+//! commands for the Raft log. Refused requests never reach the log.
+//!
+//! A *proposal* edits an existing catalog. Each edit raises the catalog's *revision*, and each key stores the revision
+//! of its last change, which a proposal must name to detect conflicts. *Staging* builds a new catalog as a draft, in
+//! three steps: begin, add and publish.
 
 use minimq_protocol::internal::catalog::map::{
     ABSENT, Entry, MAX_CATALOG_BYTES, MAX_COMMAND_BYTES, Proposal, RESERVED_BYTES, Reason, Refusal,
@@ -9,22 +12,22 @@ use minimq_protocol::internal::catalog::map::{
 
 use super::state::{Catalog, CatalogCommand, Catalogs, Change, Stored, Writes};
 
-/// The names of all clusters with a catalog must fit into a header.
+/// Limited because some answers list all clusters with a catalog in one header field.
 pub(super) const MAX_CATALOGS: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
-/// Leaves room for all later revisions.
+/// The highest revision at which a new catalog may start, so that later revisions cannot overflow.
 const MAX_FIRST_REVISION: i64 = 1 << 48;
 /// Size limit for ordinary changes. The reserve above it is for deletions and urgent changes.
 const USUAL_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES;
-/// Size limit for a draft. The catalog being rebuilt may have grown into the reserve, and part of the reserve must stay
-/// free.
+/// Size limit for a draft. It includes half of the reserve, because a draft may rebuild a catalog that had grown into
+/// the reserve. The other half stays free for deletions and urgent changes.
 const DRAFT_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES / 2;
 
 /// A request that has passed the checks.
 pub(super) struct Accepted {
     /// `None`: there is nothing to change.
     pub(super) command: Option<CatalogCommand>,
-    /// The answer, once the command is applied.
+    /// The catalog's version after the command, which is returned to the client.
     pub(super) version: Version,
 }
 
@@ -184,7 +187,7 @@ fn staged_change(
             check_room(other_catalogs_bytes + draft.bytes, DRAFT_LIMIT)?;
             Ok(Some(Change::PublishDraft))
         }
-        // All clusters share one draft, and another has replaced this one.
+        // The name servers hold only one draft for all clusters, and a newer draft has replaced this one.
         (Step::Add | Step::Publish, None) => Err(Refusal::new(
             Reason::Conflict,
             "another `cluster init` has begun at these name servers; repeat the command when that one has ended",
@@ -224,14 +227,14 @@ fn begin_draft(catalogs: &Catalogs, cluster: &str, version: &Version) -> Result<
 
 fn staged_writes(staging: &Staging) -> Result<Writes, Refusal> {
     check_command_size(staging.entries.iter().map(Entry::bytes).sum())?;
-    let first = staging.version.revision;
+    let initial_revision = staging.version.revision;
     let write = |entry: &Entry| {
         let revision = match entry.revision {
-            ABSENT => first,
-            given if (1..=first).contains(&given) => given,
+            ABSENT => initial_revision,
+            given if (1..=initial_revision).contains(&given) => given,
             _ => {
                 return Err(invalid(format!(
-                    "the revision of {} must be from 1 to {first}",
+                    "the revision of {} must be from 1 to {initial_revision}",
                     entry.key
                 )));
             }

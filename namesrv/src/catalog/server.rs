@@ -1,5 +1,6 @@
-//! Serves reads, long polls, changes and status queries for catalogs (the shared settings of clusters) at the leading
-//! name server.
+//! Serves reads, long polls, changes and status queries for catalogs at the name server that is the Raft leader.
+//! A *catalog* holds the shared settings of one cluster. Its *followers* are the broker sets (each a master and its
+//! slaves) that poll and apply it, not Raft followers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,9 +55,10 @@ pub(crate) trait CommandLog {
 #[derive(Debug)]
 pub(crate) struct CatalogServer {
     pub(crate) checks_access: bool,
-    open_reads: Semaphore,
-    open_changes: Semaphore,
-    /// Only one command is written at a time, so that the election of a master queues behind at most one.
+    read_permits: Semaphore,
+    change_permits: Semaphore,
+    /// Elections of broker masters go through the same replicated log. Catalog commands are written one at a time, so
+    /// that an election waits for at most one.
     write_lock: Mutex<()>,
     followers: watch::Sender<Followers>,
     encoder: UpdateEncoder,
@@ -67,7 +69,7 @@ pub(crate) fn is_change(code: i32) -> bool {
 }
 
 /// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request (106).
-pub(crate) fn announce(answer: Command, clusters: BTreeSet<String>) -> Command {
+pub(crate) fn with_catalog_clusters(answer: Command, clusters: BTreeSet<String>) -> Command {
     if clusters.is_empty() {
         return answer;
     }
@@ -78,8 +80,8 @@ impl CatalogServer {
     pub(crate) fn new(checks_access: bool) -> Self {
         Self {
             checks_access,
-            open_reads: Semaphore::new(MAX_OPEN_READS),
-            open_changes: Semaphore::new(MAX_OPEN_CHANGES),
+            read_permits: Semaphore::new(MAX_OPEN_READS),
+            change_permits: Semaphore::new(MAX_OPEN_CHANGES),
             write_lock: Mutex::default(),
             followers: watch::Sender::default(),
             encoder: UpdateEncoder::new(checks_access),
@@ -101,9 +103,9 @@ impl CatalogServer {
 
     async fn handle(&self, log: &impl CommandLog, request: &Command) -> Result<Bytes, Refusal> {
         let permits = if is_change(request.code) {
-            &self.open_changes
+            &self.change_permits
         } else {
-            &self.open_reads
+            &self.read_permits
         };
         let _permit = permits.try_acquire().map_err(|_| busy())?;
         let header: CatalogHeader<'_> = request
@@ -127,7 +129,7 @@ impl CatalogServer {
 
     /// Refuses if the catalog requires access control and this name server has none. Startup checks this too, but such
     /// a catalog can arrive later by replication.
-    fn check_protection(
+    fn check_access_control(
         &self,
         log: &impl CommandLog,
         header: &CatalogHeader<'_>,
@@ -165,7 +167,7 @@ impl CatalogServer {
         let body = self.encoder.encode(log.catalogs(), cluster, &read).await?;
         // Check after the long poll, during which a catalog with passwords may have appeared.
         if exists() {
-            self.check_protection(log, header)?;
+            self.check_access_control(log, header)?;
         }
         Ok(body)
     }
@@ -214,7 +216,7 @@ impl CatalogServer {
             .await
             .map_err(|_| busy())?;
         log.catch_up().await?;
-        self.check_protection(log, header)?;
+        self.check_access_control(log, header)?;
         let Accepted { command, version } = match request.code {
             request::CHANGE_CATALOG => {
                 self.check_proposal(log, header.cluster, &decode(request)?)?
@@ -242,8 +244,9 @@ impl CatalogServer {
         Ok(version)
     }
 
-    /// Changes a topic's order configuration. Returns the [`Catalogs::sequence`] that includes the change, or `None` if
-    /// no catalog can store the configuration now.
+    /// Changes a topic's order configuration, the fixed list of queues to which producers map keys. Returns the
+    /// catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can store the
+    /// configuration now.
     pub(crate) async fn change_order(
         &self,
         log: &impl CommandLog,
@@ -298,7 +301,7 @@ async fn long_poll<T>(
 }
 
 fn decode<T: FromValue>(request: &Command) -> Result<T, Refusal> {
-    // The error could quote a password, and remarks are logged.
+    // Omit the parser's error: it could quote a password, and the text of a refusal is logged.
     json::decode(&request.body)
         .map_err(|_| invalid(format!("the body of request {} is malformed", request.code)))
 }

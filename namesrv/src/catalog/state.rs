@@ -1,8 +1,12 @@
 //! The replicated state of all catalogs. A catalog is a versioned key-value map of the settings that a cluster's
 //! brokers share. The serialized form of these types is part of the Raft log.
 //!
-//! The leader checks revisions and limits before it writes a command, and the command applies only to the state that was
-//! checked. So name servers whose releases have different rules still reach the same state.
+//! Only the Raft leader validates a command (revisions and size limits). Applying it merely checks that no other
+//! command came in between, by comparing a sequence number. Name servers therefore reach the same state even if their
+//! releases have different validation rules.
+//!
+//! A whole new catalog is uploaded in several commands as a *draft*, which replaces the cluster's catalog when it is
+//! published.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -25,8 +29,8 @@ pub(crate) struct Catalogs {
     /// A new catalog that is being uploaded. All clusters share this one slot, so that abandoned drafts do not
     /// accumulate.
     draft: Option<Draft>,
-    /// Whether any command has required access control. Never reset, because a name server cannot tell which values are
-    /// secret.
+    /// Whether the name servers must authenticate requests for catalogs, which may hold passwords. Set by the first
+    /// command that asks for it. Never reset, because a name server cannot tell whether any secret remains.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_access_control: bool,
 }
@@ -75,14 +79,14 @@ pub(crate) struct CatalogCommand {
     sequence: u64,
     cluster: String,
     change: Change,
-    /// The brokers of the cluster check access, so the name servers must too.
+    /// Set if the cluster's brokers use access control, so that the name servers must protect the catalog too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_access_control: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Change {
-    /// Makes the next revision.
+    /// Applies the writes to the published catalog, as its next revision.
     Edit(Writes),
     BeginDraft {
         id: String,
@@ -142,7 +146,7 @@ impl Catalogs {
         (draft.cluster == cluster).then_some(&draft.catalog)
     }
 
-    /// A command that applies only to the present state.
+    /// Builds a command that takes effect only if no other command is applied before it.
     pub(super) fn command(&self, cluster: &str, change: Change) -> CatalogCommand {
         CatalogCommand {
             sequence: self.sequence,
@@ -198,11 +202,12 @@ impl Catalog {
         Version::new(self.id.clone(), self.revision)
     }
 
-    /// The keys that were set or removed after a version, if that is still known.
+    /// The keys that were set or removed after the version `known`. `None` if that version belongs to another catalog,
+    /// or is not covered by the history.
     pub(super) fn changed_since(&self, known: &Version) -> Option<BTreeSet<&str>> {
-        let behind = usize::try_from(self.revision.checked_sub(known.revision)?).ok()?;
-        let keys = self.history.iter().take(behind).flatten();
-        (known.id == self.id && behind <= self.history.len())
+        let revisions_behind = usize::try_from(self.revision.checked_sub(known.revision)?).ok()?;
+        let keys = self.history.iter().take(revisions_behind).flatten();
+        (known.id == self.id && revisions_behind <= self.history.len())
             .then(|| keys.map(|key| &**key).collect())
     }
 

@@ -1,5 +1,6 @@
-//! Encodes the answer to a read of a catalog (a cluster's shared settings): the changes since the reader's version, or
-//! else the whole catalog.
+//! Encodes the name server's answer to a read of a catalog, the versioned key-value table of a cluster's shared
+//! settings. The answer has the changes since the version that the reader knows or, if those are unavailable, the whole
+//! catalog.
 
 use std::sync::Arc;
 
@@ -14,9 +15,10 @@ use super::state::{Catalog, Catalogs};
 /// An answer whose values exceed this size is encoded on a blocking thread.
 const MAX_INLINE_BYTES: usize = 64 << 10;
 
-/// Encodes one answer at a time, so that readers leave the other cores to elections.
+/// Encodes one answer at a time, so that catalog reads use at most one CPU core and do not delay elections.
 #[derive(Debug)]
 pub(super) struct UpdateEncoder {
+    /// Whether this name server has access control enabled. Reported in every answer.
     checks_access: bool,
     /// The last full catalog encoded. When a cluster starts, all its masters request the same one.
     cache: Mutex<Option<CachedFullCatalog>>,
@@ -30,7 +32,7 @@ struct CachedFullCatalog {
 }
 
 impl CachedFullCatalog {
-    fn includes(&self, cluster: &str, version: &Version) -> bool {
+    fn is_at_least(&self, cluster: &str, version: &Version) -> bool {
         self.cluster == cluster
             && self.version.id == version.id
             && self.version.revision >= version.revision
@@ -51,8 +53,8 @@ impl UpdateEncoder {
         cluster: &str,
         read: &Read,
     ) -> Result<Bytes, Refusal> {
-        // Taken before waiting for the lock: a cached answer is fresh enough if it has all changes made before this
-        // call.
+        // Read the version before waiting for the lock. The answer needs only the changes made before this request
+        // arrived, so it can reuse what another request encodes and caches during the wait.
         let version_at_arrival = catalogs.borrow().version(cluster);
         let mut cache = self.cache.lock().await;
         let catalog = catalogs.borrow().get(cluster).map(Arc::clone);
@@ -69,21 +71,21 @@ impl UpdateEncoder {
         let is_cacheable = update.is_whole && read.keys.is_none();
         if is_cacheable
             && let Some(cached) = &*cache
-            && cached.includes(cluster, &version_at_arrival)
+            && cached.is_at_least(cluster, &version_at_arrival)
         {
             return Ok(cached.body.clone());
         }
         match (changed, &read.keys) {
-            (Some(changed), None) => fill(&mut update, &catalog, changed),
-            (Some(changed), Some(requested)) => fill(
+            (Some(changed), None) => add_entries(&mut update, &catalog, changed),
+            (Some(changed), Some(requested)) => add_entries(
                 &mut update,
                 &catalog,
                 changed.into_iter().filter(|key| requested.contains(*key)),
             ),
             (None, Some(requested)) => {
-                fill(&mut update, &catalog, requested.iter().map(String::as_str))
+                add_entries(&mut update, &catalog, requested.iter().map(String::as_str))
             }
-            (None, None) => fill(
+            (None, None) => add_entries(
                 &mut update,
                 &catalog,
                 catalog.entries.keys().map(|key| &**key),
@@ -104,7 +106,12 @@ impl UpdateEncoder {
     }
 }
 
-fn fill<'a>(update: &mut Update, catalog: &Catalog, keys: impl IntoIterator<Item = &'a str>) {
+/// Sets the update's version and adds the entries with these keys. An incremental update lists missing keys as removed.
+fn add_entries<'a>(
+    update: &mut Update,
+    catalog: &Catalog,
+    keys: impl IntoIterator<Item = &'a str>,
+) {
     update.version = Some(catalog.version());
     for key in keys {
         match catalog.entries.get(key) {

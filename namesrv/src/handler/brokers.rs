@@ -137,7 +137,10 @@ impl State {
         {
             answer.body = orders.to_wire().into();
         }
-        Ok(catalog::announce(answer, clusters_with_catalog))
+        Ok(catalog::with_catalog_clusters(
+            answer,
+            clusters_with_catalog,
+        ))
     }
 
     pub(super) fn unregister(

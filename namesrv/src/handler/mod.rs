@@ -278,7 +278,7 @@ impl State {
             request::REGISTER_BROKER => self.register(request, connection, lock_mode),
             request::UNREGISTER_BROKER => self.unregister(request, connection, lock_mode),
             request::QUERY_DATA_VERSION => self.query_data_version(request, lock_mode),
-            request::GET_BROKER_CLUSTER_INFO => Ok(catalog::announce(
+            request::GET_BROKER_CLUSTER_INFO => Ok(catalog::with_catalog_clusters(
                 self.catalogs()
                     .announce_inactive_sets(self.cluster_info(request)),
                 self.clusters_with_catalog(),
