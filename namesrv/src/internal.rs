@@ -59,7 +59,7 @@ pub fn may_act_on(
     report: &ReportMemberRequest<'_>,
     set: &consensus::state::BrokerSet,
 ) -> bool {
-    brokers.may_act_on(report, set)
+    brokers.may_take_role(report, set)
 }
 
 /// For the simulation: updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master
@@ -71,11 +71,11 @@ pub fn examine(
     set: &consensus::state::BrokerSet,
     now: i64,
 ) -> bool {
-    brokers.examine(report, vitals, set, now)
+    brokers.update_health(report, vitals, set, now)
 }
 
 /// For the simulation: the slow and the unreachable members of a set.
 #[must_use]
 pub fn unhealthy_members(brokers: &consensus::Brokers, set: &str, now: i64) -> UnhealthyMembers {
-    brokers.verdict(set, now)
+    brokers.unhealthy_members(set, now)
 }

@@ -1,6 +1,11 @@
 //! Handles the requests to the name servers' Raft group, which elects the master of each broker set (a master and its
 //! slaves): heartbeats from brokers (`REPORT_MEMBER`), Raft messages from peers (`AGREE`), and requests from tools
 //! (`ControllerRequestProcessor` of RocketMQ 5.x).
+//!
+//! `self.machine` is the state that Raft has committed: each set's members, master, and *epoch* (the number of its
+//! master's term). `self.brokers` is what this name server has learned from heartbeats. A *store* id identifies the
+//! data on a server's disk, so that a wiped server is not mistaken for its former self. The *step* of an `AGREE`
+//! request is its message type.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -70,7 +75,7 @@ impl Consensus {
     pub(crate) fn spawn_request(
         self: &Arc<Self>,
         request: Command,
-        change: Option<AuditedChange>,
+        audit_record: Option<AuditedChange>,
         answers: &mut Answers<'_>,
     ) {
         let responder = answers.later(request.id());
@@ -88,8 +93,8 @@ impl Consensus {
             let answer = consensus.answer(&request, connection).await.unwrap_or_else(
                 |Refusal(code, remark)| Command::response_to(&request, code).with_remark(remark),
             );
-            if let Some(change) = change {
-                change.answered(&answer);
+            if let Some(audit_record) = audit_record {
+                audit_record.answered(&answer);
             }
             responder.respond(answer);
             drop(permit);
@@ -101,18 +106,20 @@ impl Consensus {
         match request.code {
             request::REPORT_MEMBER => self.handle_heartbeat(request, connection, success),
             request::AGREE => Ok(success.with_body(self.handle_peer_request(request).await?)),
-            request::ELECT_MASTER => self.elect(request).await.map(|()| success),
-            request::CLEAN_BROKER_DATA => self.remove(request).await.map(|()| success),
-            request::CONTROLLER_GET_METADATA_INFO => Ok(self.metadata(success)),
+            request::ELECT_MASTER => self.handle_elect_request(request).await.map(|()| success),
+            request::CLEAN_BROKER_DATA => {
+                self.handle_remove_request(request).await.map(|()| success)
+            }
+            request::CONTROLLER_GET_METADATA_INFO => Ok(self.controller_metadata(success)),
             _ => Ok(success.with_body(self.sync_state(request).await?.to_wire())),
         }
     }
 
-    /// The address of the set's last known master (empty if there is none), if there has been an election after
-    /// `epoch`.
+    /// Returns `None` unless the set `name` has had an election after `epoch`. Otherwise returns the address of its
+    /// last known master, or an empty string if it has none.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
-        self.machine.read(|sets| {
+        self.state_machine.read(|sets| {
             let set = sets.get(name)?;
             // Include the epochs in the brokers' heartbeats: while its own disk hangs, this name server learns of
             // elections only from those.
@@ -142,16 +149,17 @@ impl Consensus {
         connection: u64,
         success: Command,
     ) -> Result<Command, Refusal> {
-        let report: ReportMemberRequest<'_> = request.header()?;
+        let heartbeat: ReportMemberRequest<'_> = request.header()?;
         let set = self
-            .machine
-            .read(|sets| sets.get(report.broker_name).cloned());
+            .state_machine
+            .read(|sets| sets.get(heartbeat.broker_name).cloned());
         let set = set.unwrap_or_default();
-        let committed_member = set.members.get(&report.broker_id);
+        let committed_member = set.members.get(&heartbeat.broker_id);
         let committed_store = committed_member.map(|member| member.store.as_str());
-        // An unknown broker that has already seen elections may belong to another Raft group. Give it no role (an empty
-        // answer) until this group has formed, and refuse it if this group is a minority of the name servers.
-        if committed_store != Some(report.store_id) && self.may_be_of_other_group(&report) {
+        // This group does not know the broker, yet the broker has taken part in elections, possibly those of another
+        // Raft group. Two groups must not both elect masters. So give it no role (an empty answer) until this group has
+        // formed, and refuse it if this group has only a minority of the broker's name servers.
+        if committed_store != Some(heartbeat.store_id) && self.may_be_of_other_group(&heartbeat) {
             if self.voter_count() == 0 {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
             }
@@ -163,47 +171,49 @@ impl Consensus {
                 );
             }
         }
-        // Record the heartbeat. `Twice` means that another live store has this `brokerId`. If the sender looks like its
-        // replacement, it gets no role until the old store times out.
+        // Record the heartbeat. `Twice` means that a broker with the same `brokerId` but another store still counts as
+        // alive. If the sender looks like its replacement, it is not refused, but gets no role until the old broker
+        // times out.
         let mut brokers = self.brokers.lock();
-        match brokers.hear(&report, committed_store, self.now_ms()) {
-            Err(Refused::Twice { .. }) if brokers.record_duplicate(&report) => {
+        match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
+            Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
             }
             recorded => recorded?,
         }
         // Only a broker with `quickFailover` sends its own heartbeat timeout.
         if let Some(ms) = request.ext.get(HEARTBEAT_TIMEOUT_FIELD) {
-            brokers.watch(&report, ms.parse()?, connection);
+            brokers.watch(&heartbeat, ms.parse()?, connection);
         }
         // Update the broker's health, and collect the reasons for a master to step down: a slow disk, an
         // administrator's request, or failed writes.
         let health_sample = request.ext.get(HEALTH_FIELD);
         let health_sample = health_sample.map(|json| HealthSample::from_json(json.as_bytes()));
         let health_sample = health_sample.transpose()?.unwrap_or_default();
-        let is_too_slow = brokers.examine(&report, health_sample, &set, self.now_ms());
+        let is_too_slow = brokers.update_health(&heartbeat, health_sample, &set, self.now_ms());
         self.heartbeat_received.notify_one();
-        let is_step_down_requested = brokers.should_step_down(&report, self.now_ms());
+        let is_step_down_requested = brokers.should_step_down(&heartbeat, self.now_ms());
         let is_replaceable_after_write_failure = request.ext.get(CANNOT_WRITE) == Some("true")
-            && brokers.record_write_failure(&report, &set, self.now_ms());
-        let may_take_role = brokers.may_act_on(&report, &set);
+            && brokers.record_write_failure(&heartbeat, &set, self.now_ms());
+        let may_take_role = brokers.may_take_role(&heartbeat, &set);
         drop(brokers);
         let leader = self.leader();
         let is_raft_leader = leader == Some(self.id);
-        // A master that is not already stopping hands over only if there is a Raft leader to elect its successor. Only
-        // that leader decides on slowness.
-        let hands_over = !report.leaving
+        // Tell a failing master to hand over, unless it is already stopping. After failed writes, any name server may
+        // do so, provided that there is a Raft leader to elect the successor. For a slow disk, only the Raft leader
+        // decides.
+        let hands_over = !heartbeat.leaving
             && (is_replaceable_after_write_failure && leader.is_some()
                 || is_too_slow && is_raft_leader);
         if hands_over && is_replaceable_after_write_failure {
             tracing::warn!(
                 "the master of {} at {} cannot write, and is told to hand over",
-                report.broker_name,
-                report.broker_addr
+                heartbeat.broker_name,
+                heartbeat.broker_addr
             );
         }
-        // Build the answer. A broker whose store is not the committed one, or has forgotten its own election, gets an
-        // empty set and so no role.
+        // Build the answer. A broker gets an empty set, and so no role, if its store id differs from the committed one,
+        // or if its store has lost the record of its own election.
         let set = if may_take_role {
             set
         } else {
@@ -215,7 +225,7 @@ impl Consensus {
             let unhealthy_members = self
                 .brokers
                 .lock()
-                .verdict(report.broker_name, self.now_ms());
+                .unhealthy_members(heartbeat.broker_name, self.now_ms());
             success.with_ext(
                 UNHEALTHY_MEMBERS_FIELD,
                 &String::from_utf8_lossy(&unhealthy_members.to_wire()),
@@ -236,29 +246,31 @@ impl Consensus {
     }
 
     /// Handles an administrator's request for another master.
-    async fn elect(&self, request: &Command) -> Result<(), Refusal> {
+    async fn handle_elect_request(&self, request: &Command) -> Result<(), Refusal> {
         let header: ElectMemberRequest<'_> = request.header()?;
         self.confirm_leadership().await?;
         let now = self.now_ms();
         let command = {
             let mut brokers = self.brokers.lock();
-            self.machine.read(|sets| brokers.elect(sets, &header, now))
+            self.state_machine
+                .read(|sets| brokers.request_election(sets, &header, now))
         };
         match command {
             Ok(Some(command)) => self.write(command).await,
-            // The master hands over first.
+            // Nothing to commit yet: the current master is first told to step down, and the election follows.
             Ok(None) => Ok(()),
             Err(reason) => refuse(reason.to_string()),
         }
     }
 
     /// Handles an administrator's request to remove a broker from its set.
-    async fn remove(&self, request: &Command) -> Result<(), Refusal> {
+    async fn handle_remove_request(&self, request: &Command) -> Result<(), Refusal> {
         let header: RemoveMemberRequest<'_> = request.header()?;
         self.confirm_leadership().await?;
         let command = {
             let (now, brokers) = (self.now_ms(), self.brokers.lock());
-            self.machine.read(|sets| brokers.remove(sets, &header, now))
+            self.state_machine
+                .read(|sets| brokers.removal_command(sets, &header, now))
         };
         self.write(command?).await
     }
@@ -276,7 +288,8 @@ impl Consensus {
         if header.step == step::HELLO {
             return json(&self.hello());
         }
-        // All other messages name the random id of the Raft log (store) for which they are meant.
+        // Every message except `HELLO` names the store id of its recipient. Refuse one that is meant for another Raft
+        // log.
         if header.store != Some(self.identity.store.as_str()) {
             return refuse(format!(
                 "{id} has lost its store, or belongs to another group"
@@ -294,12 +307,12 @@ impl Consensus {
                 let rpc = serde_json::from_slice(&request.body)?;
                 // The last index that this member has acknowledged to the leader. If its log is shorter now, as after a
                 // restore, it must rejoin as a new member.
-                let confirmed = request
+                let acknowledged_index = request
                     .ext
                     .get(CONFIRMED_FIELD)
                     .map(str::parse)
                     .transpose()?;
-                if self.has_lost_entries(&rpc, confirmed) {
+                if self.has_lost_entries(&rpc, acknowledged_index) {
                     self.rejoin_reason
                         .send_replace(Some(RejoinReason::OutdatedLog));
                     return refuse(format!("{id} {}", RejoinReason::OutdatedLog));
@@ -326,6 +339,7 @@ impl Consensus {
                 let snapshot = Snapshot { meta, snapshot };
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
             }
+            // Not a Raft message: a peer forwards a change to the queue list of an ordered topic.
             step::ORDER => {
                 let (topic, change): (String, _) = serde_json::from_slice(&request.body)?;
                 json(
@@ -390,10 +404,10 @@ impl Consensus {
         let brokers = self.brokers.lock();
         let is_outdated =
             |(name, set): (&str, &BrokerSet)| brokers.newest_epoch(name, set) > set.epoch;
-        self.machine.read(|sets| sets.iter().any(is_outdated))
+        self.state_machine.read(|sets| sets.iter().any(is_outdated))
     }
 
-    fn metadata(&self, success: Command) -> Command {
+    fn controller_metadata(&self, success: Command) -> Command {
         let leader = self.leader().filter(|_| !self.has_missed_election());
         let ids: Vec<String> = self.peers.ids().map(|id| id.to_string()).collect();
         success.with_header(&GetMetaDataResponse {
@@ -414,7 +428,7 @@ impl Consensus {
         self.confirm_leadership().await?;
         let (now, brokers) = (self.now_ms(), self.brokers.lock());
         let is_alive = |set: &str, id| brokers.is_alive(set, id, now);
-        let replicas_info_table = self.machine.read(|sets| {
+        let replicas_info_table = self.state_machine.read(|sets| {
             let requested = sets.iter();
             let requested = requested.filter(|(name, _)| {
                 names.is_empty() || names.iter().any(|requested_name| requested_name == name)

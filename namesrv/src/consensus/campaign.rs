@@ -1,9 +1,11 @@
-//! The Raft election timer: decides when this name server stands for leader.
+//! The Raft election timer: decides when this name server stands for leader. (The *leader* is a name server. One of its
+//! jobs is to elect the brokers' *masters*.)
 //!
-//! openraft's timer has fixed timeouts, and each of its attempts needs new fsyncs, so with slow disks no election would
-//! ever succeed. This timer waits longer if the disk is slow, and requests the votes in advance. When openraft then
-//! requests them, they are already on disk and arrive in time. Only the votes that openraft collects count, so safety
-//! does not depend on this module.
+//! openraft's own timer has fixed timeouts, and each attempt needs new fsyncs, so with slow disks no election would
+//! ever succeed. This timer waits longer if the disk is slow. It also sends the vote requests for the next term itself
+//! (*advance votes*) before it lets openraft start the election. When openraft repeats those requests, the voters have
+//! already fsynced their votes and answer in time. Only the votes that openraft collects count, so safety does not
+//! depend on this module.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -28,7 +30,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const STAGGER: Duration = Duration::from_millis(300);
 /// How long an election may take.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// A winner fsyncs its vote, its victory and its first entry before its first heartbeat. The fourth is a margin.
+/// Before its first heartbeat, a winner does three fsyncs: for its own vote, for the record that it has won, and for
+/// its first log entry. The fourth is a margin.
 const FSYNCS_PER_ELECTION: u32 = 4;
 /// The longest sync that is waited for.
 const MAX_FSYNC_TIME: Duration = Duration::from_secs(5);
@@ -51,14 +54,15 @@ impl Consensus {
             // Jitter keeps two name servers from starting together.
             let jitter = Duration::from_millis(fastrand::u64(..1_000));
             // Wait until the timer expires, or until a probe shows earlier that the leader is gone.
-            let mut is_early = false;
-            while !is_early && !self.has_timer_expired(raft, jitter) {
+            let mut is_early_attempt = false;
+            while !is_early_attempt && !self.poll_election_timer(raft, jitter) {
                 tokio::time::sleep(TICK).await;
-                is_early = self.is_leader_gone(raft).await;
+                is_early_attempt = self.is_leader_gone(raft).await;
             }
             let started = Instant::now();
-            // An early attempt requires a majority. Otherwise a partitioned follower would depose a healthy leader.
-            let should_elect = if is_early {
+            // An attempt before the timer has expired goes ahead only with a majority of advance votes. Otherwise a
+            // partitioned follower would depose a healthy leader.
+            let should_elect = if is_early_attempt {
                 timeout(
                     PROBE_TIMEOUT + self.fsync_allowance(),
                     self.request_advance_votes(raft),
@@ -68,20 +72,22 @@ impl Consensus {
             } else {
                 self.request_advance_votes(raft).await != AdvanceVoteResult::OtherHasLongerLog
             };
-            // If the timer was reset meanwhile, a leader has appeared or another candidate got this vote.
+            // Start the election only if the timer has not been reset meanwhile. A reset means that a leader has
+            // appeared, or that this server has voted for another candidate.
             if should_elect && *self.election_timer_start.lock() < started {
                 // Fails only if Raft has stopped, which `run_raft` reports.
                 let _ = raft.trigger().elect().await;
             }
             // A failed early attempt must not postpone the regular timeout.
-            if should_elect || !is_early {
+            if should_elect || !is_early_attempt {
                 self.reset_election_timer();
             }
         }
     }
 
-    /// Probes the leader, to detect its loss before the timeout. Done only if some broker uses `quickFailover`, because
-    /// its master may have failed together with the leader's machine.
+    /// Probes the leader, to detect its loss before the timer expires. Done only if some broker has the setting
+    /// `quickFailover`: if one machine hosted both the leader and a master, that master cannot be replaced until there
+    /// is a new leader.
     async fn is_leader_gone(&self, raft: &Raft<Types>) -> bool {
         let metrics = raft.metrics().borrow().clone();
         let Some(leader) = metrics.current_leader else {
@@ -100,8 +106,9 @@ impl Consensus {
         if silence() <= max_silence || !self.brokers.lock().any_uses_quick_failover() {
             return false;
         }
-        // Skip the probe if a broker master urgently needs replacing. A leader that shares a hung disk with that master
-        // would answer the probe, but cannot commit the election.
+        // If the leader is silent and a master needs replacing too, treat the leader as gone without a probe. The two
+        // may share a hung disk. The leader would then still answer the probe, but could not commit the election of a
+        // new master.
         if silence() > max_silence + self.fsync_allowance() && self.is_master_election_due() {
             return true;
         }
@@ -110,15 +117,15 @@ impl Consensus {
             self.network.hello(ServerId::from_raft_id(leader)),
         )
         .await;
-        // The answer must have the leader's Raft id: a server that has lost its log returns with another. The silence
-        // is checked again, since a heartbeat may have arrived during the probe.
+        // The leader is alive only if the server answers with the same Raft id: a server that has lost its log restarts
+        // with a new id. The silence is checked again, since a heartbeat may have arrived during the probe.
         let is_alive = matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::from_raft_id(leader)) == leader);
         !is_alive && silence() > max_silence
     }
 
     fn is_master_election_due(&self) -> bool {
         let (now_ms, brokers) = (self.now_ms(), self.brokers.lock());
-        self.machine
+        self.state_machine
             .read(|sets| brokers.is_election_due(sets, now_ms))
     }
 
@@ -126,12 +133,14 @@ impl Consensus {
         self.log.sync_time().min(MAX_FSYNC_TIME) * FSYNCS_PER_ELECTION
     }
 
-    fn has_timer_expired(&self, raft: &Raft<Types>, jitter: Duration) -> bool {
+    /// Returns whether the election timer has expired. First resets the timer if it should not be running.
+    fn poll_election_timer(&self, raft: &Raft<Types>, jitter: Duration) -> bool {
         let metrics = raft.metrics().borrow().clone();
         let mut voters = metrics.membership_config.membership().voter_ids();
         let may_campaign =
             metrics.state != ServerState::Leader && voters.any(|id| id == self.raft_id);
-        // The leader's requests queue behind a log write, so silence during one means nothing.
+        // The timer does not run on a leader or a non-voter. Nor does it run during a local log write, because the
+        // leader's heartbeats queue behind that write.
         if !may_campaign || self.log.is_writing() {
             self.reset_election_timer();
         }
@@ -145,8 +154,11 @@ impl Consensus {
     /// Asks for the votes of the next term, until a majority has stored them or all have answered.
     async fn request_advance_votes(&self, raft: &Raft<Types>) -> AdvanceVoteResult {
         let metrics = raft.metrics().borrow().clone();
-        let last = self.log.read(super::log::Content::last);
-        let request = VoteRequest::new(Vote::new(metrics.current_term + 1, self.raft_id), last);
+        let last_log_id = self.log.read(super::log::Content::last);
+        let request = VoteRequest::new(
+            Vote::new(metrics.current_term + 1, self.raft_id),
+            last_log_id,
+        );
         let members = metrics.membership_config.membership();
         let mut calls = JoinSet::new();
         for id in members.voter_ids().filter(|id| *id != self.raft_id) {
@@ -154,13 +166,13 @@ impl Consensus {
             let (peer, request) = (self.network.peer(id, &server), request.clone());
             calls.spawn(async move { peer.ask_vote(&request, MAX_FSYNC_TIME).await });
         }
-        // Together with its own vote, this many make a majority.
+        // The votes needed from other servers. This server's own vote completes the majority.
         let mut missing_votes = members.voter_ids().count() / 2;
         while missing_votes > 0
             && let Some(answer) = calls.join_next().await
         {
             match answer {
-                Ok(Ok(answer)) if answer.last_log_id > last => {
+                Ok(Ok(answer)) if answer.last_log_id > last_log_id => {
                     return AdvanceVoteResult::OtherHasLongerLog;
                 }
                 Ok(Ok(answer)) if answer.vote_granted => missing_votes -= 1,

@@ -1,5 +1,6 @@
-//! Replicates the [catalogs](crate::catalog) (the shared settings of clusters) with Raft: linearizable reads, writes,
-//! and compaction of the log by size.
+//! Replicates the [catalogs](crate::catalog) among the name servers with Raft. A catalog is the key-value table of one
+//! cluster's shared settings, and a *command* is a Raft log entry that changes it. This file has the linearizable
+//! reads, the writes, the check that all peers support catalogs, and compaction of the Raft log by size.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -28,7 +29,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
 /// A snapshot is made when the commands since the last one are this large.
 const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
-/// Of the commands in a snapshot, this much stays in the log for name servers that lag a little.
+/// When the log is purged after a snapshot, this many bytes of the newest commands are kept, so that a slightly lagging
+/// follower can catch up without the snapshot.
 const KEPT_BYTES: usize = 512 << 10;
 
 /// The last attempt to confirm the leadership with a quorum. Its outcome is shared by all requests that arrived before
@@ -39,9 +41,9 @@ pub(super) struct LeadershipCheck {
 }
 
 impl Hello {
-    /// Fails unless the peer that sent this self-description supports catalogs, and has access control if that is
-    /// needed.
-    pub(super) fn check_keeps_catalogs(
+    /// Fails unless the peer that sent this `Hello` (its self-description) supports catalogs and, if
+    /// `needs_access_control`, has access control enabled.
+    pub(super) fn ensure_supports_catalogs(
         &self,
         id: ServerId,
         needs_access_control: bool,
@@ -63,7 +65,8 @@ impl Hello {
 }
 
 impl Consensus {
-    /// Answers a catalog request in a new task, without using the permits of Raft votes and broker heartbeats.
+    /// Answers a catalog request in a new task. The request does not count against the concurrency limits of Raft votes
+    /// and broker heartbeats.
     pub(crate) fn serve_catalog(
         self: &Arc<Self>,
         request: Command,
@@ -73,12 +76,12 @@ impl Consensus {
         let consensus = self.clone();
         tokio::spawn(async move {
             let is_read = !catalog::is_change(request.code);
-            // Reads are long polls, whose latency `held` records separately. Unlike changes, they end when the server
-            // stops or the client leaves.
+            // Reads are long polls: `held` marks them as such for the latency metrics. Unlike a change, a read is
+            // cancelled when the server stops or the client disconnects.
             let responder = if is_read { responder.held() } else { responder };
             let answer = tokio::select! {
                 answer = consensus.catalog_server.answer(&*consensus, &request) => answer,
-                () = consensus.stopped.cancelled(), if is_read => consensus.no_leader().to_answer(&request),
+                () = consensus.stopped.cancelled(), if is_read => consensus.no_leader_refusal().to_answer(&request),
                 _ = responder.connection().closed(), if is_read => return,
             };
             if let Some(audit) = audit {
@@ -88,9 +91,10 @@ impl Consensus {
         });
     }
 
-    /// The clusters that have a catalog. Right after a start, some may be only in the log.
+    /// The clusters that have a catalog. Includes catalogs created by log entries that are not applied yet, as happens
+    /// right after a start.
     pub(crate) fn clusters_with_catalog(&self) -> BTreeSet<String> {
-        let unapplied = self.machine.last_applied().next_index()..;
+        let unapplied = self.state_machine.last_applied().next_index()..;
         let mut clusters: BTreeSet<String> = self.log.read(|content| {
             let entries = content.entries.range(unapplied);
             let published =
@@ -106,15 +110,15 @@ impl Consensus {
         self.catalogs().borrow().clone()
     }
 
-    /// Changes a topic's order configuration through the leader, and waits until the change is applied here. Returns
-    /// `false` if no catalog can store the configuration now.
+    /// Changes a topic's order configuration (the fixed list of queues for ordered sends) through the leader, and waits
+    /// until the change is applied here. Returns `false` if no catalog can store the configuration now.
     pub(crate) async fn change_order(
         &self,
         topic: &str,
         change: OrderChange,
     ) -> Result<bool, Refusal> {
-        let leader = self.leader().ok_or_else(|| self.no_leader())?;
-        // The leader returns the count of catalog commands that includes the change.
+        let leader = self.leader().ok_or_else(|| self.no_leader_refusal())?;
+        // The leader returns a sequence number. The change is visible here once the local catalogs have reached it.
         let sequence = if leader == self.id {
             self.catalog_server
                 .change_order(self, topic, change)
@@ -124,7 +128,7 @@ impl Consensus {
             let mut members = metrics.membership_config.nodes();
             let (member, server) = members
                 .find(|(id, _)| Some(**id) == metrics.current_leader)
-                .ok_or_else(|| self.no_leader())?;
+                .ok_or_else(|| self.no_leader_refusal())?;
             let peer = self.network.peer(*member, server);
             peer.call(step::ORDER, &(topic, change), COMMIT_TIMEOUT)
                 .await
@@ -155,7 +159,7 @@ impl Consensus {
         }
     }
 
-    fn no_leader(&self) -> Refusal {
+    fn no_leader_refusal(&self) -> Refusal {
         let remark = format!(
             "name server {} does not lead a majority; more than half of controllerDLegerPeers must run",
             self.id
@@ -164,44 +168,46 @@ impl Consensus {
     }
 
     fn started_raft(&self) -> Result<&Raft<Types>, Refusal> {
-        self.working_raft().map_err(|_| self.no_leader())
+        self.working_raft().map_err(|_| self.no_leader_refusal())
     }
 
-    async fn confirm_and_apply_log(&self) -> Result<(), Refusal> {
+    async fn confirm_leadership_and_apply_log(&self) -> Result<(), Refusal> {
         let raft = self.started_raft()?;
         // Retry, because a follower that is busy with an fsync misses a heartbeat.
         while raft.ensure_linearizable().await.is_err() {
             if self.leader() != Some(self.id) {
-                return Err(self.no_leader());
+                return Err(self.no_leader_refusal());
             }
             tokio::time::sleep(CONFIRM_BACKOFF).await;
         }
-        // Wait until the whole log is applied: after a power cut a leader resumes its term, but may have forgotten how
-        // much of its log is committed.
+        // After a power cut, a leader resumes its term but may have lost its commit index. A read could then miss
+        // committed commands, so wait until the whole log is applied.
         let last = self.log.read(Content::last).index();
         let applied = raft
             .wait(None)
             .applied_index_at_least(last, "the whole log")
             .await;
-        applied.map(drop).map_err(|_| self.no_leader())
+        applied.map(drop).map_err(|_| self.no_leader_refusal())
     }
 }
 
 impl CommandLog for Consensus {
     fn catalogs(&self) -> &watch::Sender<Catalogs> {
-        &self.machine.catalogs
+        &self.state_machine.catalogs
     }
 
+    /// Makes the next read of the local catalogs linearizable. Fails unless this name server is the leader.
     async fn catch_up(&self) -> Result<(), Refusal> {
         let arrived = Instant::now();
-        let mut last = self.leadership_check.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| last.started > arrived) {
-            return last.outcome.clone();
+        let mut last_check = self.leadership_check.lock().await;
+        if let Some(check) = last_check.as_ref().filter(|check| check.started > arrived) {
+            return check.outcome.clone();
         }
         let started = Instant::now();
-        let outcome = timeout(CONFIRM_TIMEOUT, self.confirm_and_apply_log()).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(self.no_leader()));
-        last.insert(LeadershipCheck { started, outcome })
+        let outcome = timeout(CONFIRM_TIMEOUT, self.confirm_leadership_and_apply_log()).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(self.no_leader_refusal()));
+        last_check
+            .insert(LeadershipCheck { started, outcome })
             .outcome
             .clone()
     }
@@ -225,7 +231,7 @@ impl CommandLog for Consensus {
                 let remark = format!("all name servers must run when a catalog is created, but {id} does not answer: {error}");
                 Refusal::new(Reason::MemberNotReady, remark)
             })?;
-            hello.check_keeps_catalogs(id, needs_access_control)?;
+            hello.ensure_supports_catalogs(id, needs_access_control)?;
         }
         Ok(())
     }
@@ -237,7 +243,7 @@ impl CommandLog for Consensus {
         match timeout(COMMIT_TIMEOUT, writing).await {
             Ok(Ok(written)) => written
                 .data
-                .map_err(|overtaken| Refusal::new(Reason::Busy, overtaken.to_string())),
+                .map_err(|conflict| Refusal::new(Reason::Busy, conflict.to_string())),
             // A later leader may still commit the command.
             Ok(Err(_)) => Err(Refusal::uncertain(format!("{} has lost the lead", self.id))),
             Err(_) => Err(Refusal::uncertain(format!(
@@ -248,8 +254,8 @@ impl CommandLog for Consensus {
 }
 
 fn needs_snapshot(content: &Content) -> bool {
-    let later = content.entries.range(content.snapshot_end().next_index()..);
-    let committed = later.take_while(|(_, entry)| Some(entry.log_id) <= content.committed);
+    let after_snapshot = content.entries.range(content.snapshot_end().next_index()..);
+    let committed = after_snapshot.take_while(|(_, entry)| Some(entry.log_id) <= content.committed);
     committed
         .map(|(_, entry)| catalog_bytes(entry))
         .sum::<usize>()

@@ -14,8 +14,9 @@ use super::state::{BrokerSet, Change, Command, Member, Sets};
 const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
-    /// The changes that the leader must commit. For each set, only the first of these that applies: new members, a
-    /// proposed in-sync set, or a new master.
+    /// Returns the commands that the Raft leader should propose now, given the committed state `sets` and the latest
+    /// heartbeats. For each set, only the first of these that applies: new members, a proposed in-sync set, or a new
+    /// master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -27,10 +28,10 @@ impl Brokers {
         unclean: bool,
     ) -> Vec<Command> {
         self.learn(sets, now);
-        let unknown = BrokerSet::default();
+        let empty_set = BrokerSet::default();
         let mut commands = Vec::new();
         for (name, brokers) in &self.sets {
-            let set = sets.get(name).unwrap_or(&unknown);
+            let set = sets.get(name).unwrap_or(&empty_set);
             let command = |change| Command {
                 set: name.clone(),
                 epoch: set.epoch,
@@ -44,9 +45,9 @@ impl Brokers {
             let joining = alive
                 .clone()
                 .filter_map(|(id, broker)| broker.membership_change(*id, set, is_warmed_up));
-            let before = commands.len();
+            let count_before = commands.len();
             commands.extend(joining.map(command));
-            if commands.len() > before {
+            if commands.len() > count_before {
                 // Elections wait for the next round, when these members are committed.
                 continue;
             }
@@ -67,7 +68,10 @@ impl Brokers {
                 now,
                 listening_since,
                 heartbeat_timeout: self.heartbeat_timeout_ms,
-                elected_at: self.epochs.get(name).map_or(now, |known| known.1),
+                elected_at: self
+                    .epochs
+                    .get(name)
+                    .map_or(now, |epoch_and_time| epoch_and_time.1),
             };
             let requested = self
                 .requested_masters
@@ -78,7 +82,7 @@ impl Brokers {
             // master, because only `decide` honours that choice.
             let early = self
                 .replace_master_early(set, brokers, now)
-                .or_else(|| self.elect_first_of_whole_set(set, brokers, now))
+                .or_else(|| self.elect_first_master_if_all_present(set, brokers, now))
                 .filter(|_| requested.is_none());
             let decision =
                 early.unwrap_or_else(|| decide(set, &heartbeats, times, (requested, unclean)));
@@ -120,7 +124,7 @@ impl Brokers {
 
     /// Holds a set's first election as soon as all expected members have reported. Otherwise that election waits, in
     /// case a member with a longer log appears.
-    fn elect_first_of_whole_set(
+    fn elect_first_master_if_all_present(
         &self,
         set: &BrokerSet,
         brokers: &BTreeMap<i64, Broker>,
@@ -184,7 +188,7 @@ impl Brokers {
     /// Handles an administrator's request for another master. Normally returns `None`, and the election follows once
     /// the current master has handed over or is lost. With `force`, or if the set has never had a master, returns a
     /// command to commit at once.
-    pub(super) fn elect(
+    pub(super) fn request_election(
         &mut self,
         sets: &Sets,
         request: &ElectMemberRequest<'_>,
@@ -200,13 +204,13 @@ impl Brokers {
                 broker.is_alive(now) && broker.heartbeat.electable && !broker.heartbeat.leaving
             })
         };
-        let is_new = set.epoch == 0;
+        let never_had_master = set.epoch == 0;
         // `intact`: the broker's log still has every message that it acknowledged.
         let has_all_messages = |id: i64| {
             let is_intact = brokers
                 .get(&id)
                 .is_some_and(|broker| broker.heartbeat.intact);
-            is_new || is_intact && set.in_sync.contains(&id)
+            never_had_master || is_intact && set.in_sync.contains(&id)
         };
         let working_master = set
             .master
@@ -226,7 +230,10 @@ impl Brokers {
                 }
             }
         }
-        if let Some(master) = request.broker_id.filter(|_| request.force || is_new) {
+        if let Some(master) = request
+            .broker_id
+            .filter(|_| request.force || never_had_master)
+        {
             let others = set
                 .in_sync
                 .iter()
@@ -256,7 +263,7 @@ impl Brokers {
     }
 
     /// The command that removes a broker from its set. If the broker reports again, it joins as a new one.
-    pub(super) fn remove(
+    pub(super) fn removal_command(
         &self,
         sets: &Sets,
         request: &RemoveMemberRequest<'_>,
@@ -292,19 +299,20 @@ impl Brokers {
     /// become leader.
     pub fn learn(&mut self, sets: &Sets, now: i64) {
         for (name, set) in sets.iter() {
-            let known = self
+            let epoch_and_time = self
                 .epochs
                 .entry(name.to_owned())
                 .or_insert((set.epoch, now));
-            if known.0 != set.epoch {
-                *known = (set.epoch, now);
+            if epoch_and_time.0 != set.epoch {
+                *epoch_and_time = (set.epoch, now);
             }
         }
     }
 }
 
-/// The next epoch: greater than any that a broker of the set has seen. With `accepts_loss` it starts a new generation
-/// of epochs, which alone allows the other members to discard confirmed messages that the new master lacks.
+/// The next epoch: greater than any that a broker of the set has seen. With `accepts_loss`, it jumps to the
+/// next *generation* (block) of epochs. Only such a jump permits the other members to discard confirmed messages that
+/// the new master lacks.
 fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
     let newest = heartbeats.values().map(|heartbeat| heartbeat.newest_epoch);
     let newest = newest.fold(set.epoch, i64::max);
@@ -316,8 +324,8 @@ fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_l
 }
 
 impl Broker {
-    /// The change that adds or updates this broker as a member, if needed. A new store replaces a member only after
-    /// that member has had time to report.
+    /// The change that adds or updates this broker as a member, if needed. A broker with a member's id but a different
+    /// store replaces that member only once `is_warmed_up`, when the member has had time to send a heartbeat.
     fn membership_change(&self, id: i64, set: &BrokerSet, is_warmed_up: bool) -> Option<Change> {
         let known = set.members.get(&id);
         if known == Some(&self.member)
@@ -330,8 +338,8 @@ impl Broker {
     }
 
     /// The change for this broker's proposed in-sync set, if it is the current master and the proposal is based on the
-    /// current version. Non-members are left out. The change is made even if nothing new remains then, because the
-    /// master proposes once for each version and waits for the next.
+    /// current version. Non-members are dropped from the proposal. Even if the rest equals the current in-sync set, the
+    /// change is made: the master proposes only once for each version, and waits for the version to advance.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);
@@ -471,7 +479,9 @@ mod tests {
                 broker_id,
                 force,
             };
-            scene.brokers.elect(&scene.sets, &request, scene.now)
+            scene
+                .brokers
+                .request_election(&scene.sets, &request, scene.now)
         };
         let mut scene = Scene::with_master();
         assert_eq!(ask(&mut scene, None, false), Err(NotElected::NoCandidate));
@@ -563,7 +573,9 @@ mod tests {
                 broker_name: "a",
                 broker_id,
             };
-            scene.brokers.remove(&scene.sets, &request, scene.now)
+            scene
+                .brokers
+                .removal_command(&scene.sets, &request, scene.now)
         };
         assert!(matches!(remove(&scene, 0), Err(NotRemoved::IsMaster(0, _))));
         assert!(matches!(

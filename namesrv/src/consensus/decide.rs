@@ -1,5 +1,6 @@
 //! Chooses the master of a broker set (the brokers that replicate one log), as a pure function of the state committed
-//! in Raft and the brokers' heartbeats. The leading name server calls it after each heartbeat.
+//! in Raft and the brokers' heartbeats. The leading name server calls it after each heartbeat. Each election begins a
+//! new, higher *epoch*. The maps are keyed by `brokerId`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,11 +32,12 @@ pub(super) struct Heartbeat {
     /// Whether it is stopping.
     pub(super) leaving: bool,
     /// When it last said that its store cannot write.
-    pub(super) could_not_write_ms: Option<i64>,
+    pub(super) last_write_failure_ms: Option<i64>,
 }
 
-/// For this long after reporting that it cannot write, a broker is avoided as master. A master that hands over restarts
-/// and forgets the error until it recurs, so brokers that cannot write would otherwise keep passing the role around.
+/// For this long after reporting that it cannot write, a broker is avoided as master. Such a master hands over and
+/// restarts, and then looks healthy until its next write fails. Without the penalty, brokers that cannot write would
+/// keep passing the role around.
 pub(super) const WRITE_FAILURE_PENALTY_MS: i64 = 30_000;
 
 impl Heartbeat {
@@ -46,7 +48,7 @@ impl Heartbeat {
     }
 
     pub(super) fn can_write(&self) -> bool {
-        self.could_not_write_ms
+        self.last_write_failure_ms
             .is_none_or(|then| self.at_ms - then > WRITE_FAILURE_PENALTY_MS)
     }
 }
@@ -56,7 +58,7 @@ impl Heartbeat {
 pub(super) struct ElectionTimes {
     /// Now.
     pub(super) now: i64,
-    /// When this name server began to receive reports.
+    /// When this name server began to receive heartbeats.
     pub(super) listening_since: i64,
     /// When it learned of the set's current epoch.
     pub(super) elected_at: i64,
@@ -109,6 +111,7 @@ pub(super) fn decide(
     times: ElectionTimes,
     (preferred, unclean): (Option<i64>, bool),
 ) -> Decision {
+    // Ignore a heartbeat from a store other than the one recorded for that `brokerId`.
     let is_member = |id: &i64, heartbeat: &Heartbeat| {
         let member = set.members.get(id);
         member.is_some_and(|member| member.store == heartbeat.store)
@@ -230,13 +233,13 @@ pub(super) fn elect_successor(
             };
             // A broker that has left the in-sync set, for example by handing over, may still have messages that the
             // in-sync brokers have lost.
-            let has_more = |(id, heartbeat): &(i64, &Heartbeat)| {
+            let has_longer_log = |(id, heartbeat): &(i64, &Heartbeat)| {
                 !set.in_sync.contains(id)
                     && heartbeat.log_epoch <= set.epoch
                     && log_position(heartbeat) > log_position(alive[&best_in_sync])
             };
             let others = alive.iter().map(|(id, heartbeat)| (*id, *heartbeat));
-            let others: Vec<_> = others.filter(has_more).collect();
+            let others: Vec<_> = others.filter(has_longer_log).collect();
             elect_unclean(best_candidate(set, &others, failed).unwrap_or(best_in_sync))
         }
         None => Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
@@ -299,7 +302,7 @@ mod tests {
             intact: true,
             electable: true,
             leaving: false,
-            could_not_write_ms: None,
+            last_write_failure_ms: None,
         }
     }
 
@@ -454,7 +457,7 @@ mod tests {
                 intact,
                 electable: true,
                 leaving: rare == 0,
-                could_not_write_ms: None,
+                last_write_failure_ms: None,
             }
         })
     }

@@ -24,7 +24,7 @@ pub(super) trait Folder: Debug + Send + Sync {
     fn unlock(&self) {}
 }
 
-/// A file of that folder.
+/// An open file in a `Folder`.
 pub(super) trait LogFile: Debug + Send + Sync {
     /// The whole content.
     fn read(&self) -> io::Result<Vec<u8>>;
@@ -47,7 +47,7 @@ pub(super) struct RealFolder {
 }
 
 impl RealFolder {
-    /// Makes the folder if it is missing. `WouldBlock`: another process uses it.
+    /// Opens and locks the folder, creating it if necessary. Fails with `WouldBlock` if another process holds the lock.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         minimq_common::internal::create_private_folder(path)?;
         let handle = File::open(path)?;
@@ -63,7 +63,8 @@ impl RealFolder {
 
 impl Drop for RealFolder {
     fn drop(&mut self) {
-        // Closing is not enough while a child process that is being started has the descriptor too.
+        // Unlock explicitly. Closing releases the lock only with the last copy of the descriptor, and a child process
+        // holds a copy between fork and exec.
         self.unlock();
     }
 }

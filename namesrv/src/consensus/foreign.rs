@@ -1,8 +1,9 @@
 //! Stops a name server whose Raft log belongs to a different group than its peers' logs, to prevent a split brain.
 //!
-//! A name server that was once started alone leads its own group, which would elect broker masters in competition with
-//! the real group. Its log looks like that of a single name server being expanded to three, so it asks its peers. Until
-//! they answer, it admits no broker whose epochs come from another group.
+//! A name server that was once started alone has formed a Raft group of its own. If it is later configured with peers
+//! that already have a group, both groups would elect broker masters. From its own log it cannot tell this mistake from
+//! a legitimate expansion of one name server to three, so it asks its peers for their groups. Until they answer, it
+//! admits no broker that has taken part in another group's elections.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,9 @@ use super::{Consensus, Ending, ServerIdentity};
 type Members = BTreeMap<u64, ServerIdentity>;
 
 impl Consensus {
-    /// Whether this name server's group is at most half of its configured peers, or of the `listed` name servers that a
-    /// broker knows. The rest may then form another group.
+    /// Whether this name server's Raft group has at most half of all name servers, so that the rest may form another
+    /// group. The total is the number of configured peers, or `listed` (the length of a broker's name server list) if
+    /// that is larger.
     pub(super) fn is_minority_of(&self, listed: usize) -> bool {
         let all = listed.max(self.peers.ids().count());
         (1..=all / 2).contains(&self.voter_count())
@@ -31,14 +33,15 @@ impl Consensus {
         })
     }
 
-    /// For a broker that is not a committed member: whether its store had seen an election before its first heartbeat
-    /// to this name server.
-    pub(super) fn may_be_of_other_group(&self, report: &ReportMemberRequest<'_>) -> bool {
+    /// Whether another Raft group may have managed this broker, which this group has not yet admitted. That is so if
+    /// the broker has seen an election (its epoch is above 0), although this name server has had no earlier heartbeat
+    /// from its store.
+    pub(super) fn may_be_of_other_group(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
         let brokers = self.brokers.lock();
-        let set = brokers.sets.get(report.broker_name);
-        let broker = set.and_then(|set| set.get(&report.broker_id));
-        report.newest_epoch > 0
-            && broker.is_none_or(|broker| broker.member.store != report.store_id)
+        let set = brokers.sets.get(heartbeat.broker_name);
+        let broker = set.and_then(|set| set.get(&heartbeat.broker_id));
+        heartbeat.newest_epoch > 0
+            && broker.is_none_or(|broker| broker.member.store != heartbeat.store_id)
     }
 
     /// Finds a peer whose group takes precedence over this name server's. The check is skipped if this group has a
@@ -48,12 +51,13 @@ impl Consensus {
         if !self.is_minority_of(peer_count) && self.leader().is_some() {
             return None;
         }
+        // A `hello` is the self-description that name servers exchange. It includes the members of the sender's group.
         let local_group = self.hello().into_group(self.id)?;
         superseding_peer(&local_group, &self.ask_for_groups().await, peer_count)
     }
 
     /// Polls until a peer's group takes precedence, and returns the reason to stop.
-    pub(super) async fn end_if_foreign(&self) -> Ending {
+    pub(super) async fn wait_until_superseded(&self) -> Ending {
         loop {
             if let Some(peer) = self.find_superseding_peer().await {
                 return Ending::Failed(format!(
@@ -79,8 +83,9 @@ impl Consensus {
     }
 }
 
-/// A peer whose group shares no member with `local_group`, and is larger or has a majority of all `peer_count` name
-/// servers.
+/// Finds a peer to which this name server must yield. The peer must be *foreign*: its group shares no member with
+/// `local_group`. In addition, its group must be larger, or the foreign peers together must be a majority of all
+/// `peer_count` name servers.
 fn superseding_peer(
     local_group: &Members,
     groups: &BTreeMap<ServerId, Members>,

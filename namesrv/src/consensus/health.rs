@@ -1,14 +1,15 @@
-//! Detects unhealthy brokers: members of a broker set (a master and its slaves) that still send heartbeats to the name
-//! servers, but hold up the set. They are treated like members that have stopped.
+//! Detects unhealthy brokers: members of a broker set (a master and its slaves) that still send heartbeats (*reports*)
+//! to the name servers, but slow down or block the set.
 //!
 //! | member | consequence |
 //! |---|---|
-//! | a master whose disk hangs, or that no slave reaches | it is replaced without a handover, as a silent one is |
-//! | a master whose disk is slow | it hands over |
-//! | a slave whose disk is slow | its master learns that, and removes it from the in-sync set if others suffice |
+//! | a master whose disk hangs, or that no slave reaches | replaced by an election, as if it had crashed |
+//! | a master whose disk is slow | asked to hand its role over to a slave |
+//! | a slave whose disk is slow | reported to its master, which drops it from the in-sync set if enough others remain |
 //!
 //! A member counts as unhealthy only compared with healthy ones, because no failover helps if all have the same
-//! problem. A false positive loses no messages: a new master waits for the lease that it granted the old one to expire.
+//! problem. A false positive loses no messages: each slave has promised the old master not to take over for a while (a
+//! lease), and the new master first waits for its promise to expire.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use super::decide::{Decision, WRITE_FAILURE_PENALTY_MS, elect_successor};
 use super::heartbeats::{Broker, Brokers};
 use super::state::BrokerSet;
 
-/// A disk is slow if each recent sync took longer than this, and longer than [`SLOW_FACTOR`] times the usual sync of other members.
+/// A disk is slow if each recent fsync took longer than this, and longer than [`SLOW_FACTOR`] times another member's
+/// median.
 const SLOW_SYNC_US: i64 = 20_000;
 const SLOW_FACTOR: i64 = 5;
 /// A slow member counts as healthy again after `WRITE_FAILURE_PENALTY_MS` without slow syncs. Each relapse doubles that
@@ -31,10 +33,10 @@ const MAX_DOUBLINGS: u32 = 4;
 const RELAPSE_MS: i64 = 600_000;
 /// A disk that has stalled for this long may be about to hang.
 const STALL_MS: i64 = 1_000;
-/// After such a stall, a member cannot replace an unhealthy master for this long, because disks on one volume recover
-/// at about the same time.
+/// After such a stall, a member may not replace an unhealthy master for this long. If both use the same volume, the
+/// master's disk is about to recover too, and a failover would gain nothing.
 const AFTER_STALL_MS: i64 = 2_000;
-/// How long a master may be without slaves while they report to this name server.
+/// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
 /// What the reports of one member have shown about its health. Times are those of this name server, ms.
@@ -42,7 +44,7 @@ const MAX_ISOLATION_MS: i64 = 3_000;
 pub(super) struct MemberHealth {
     sample: HealthSample,
     /// When the member last reported a stall longer than [`STALL_MS`].
-    stalled_ms: Option<i64>,
+    last_stall_at_ms: Option<i64>,
     /// Since when the member has been a master that its slaves cannot reach.
     isolated_since_ms: Option<i64>,
     /// Until when the member is reported as unreachable, after it was isolated for longer than `MAX_ISOLATION_MS`.
@@ -66,12 +68,12 @@ impl MemberHealth {
         self.sample.stall_ms > HUNG_AFTER_MS
     }
 
-    fn has_stalled(&self, now: i64) -> bool {
-        self.stalled_ms
+    fn has_stalled_recently(&self, now: i64) -> bool {
+        self.last_stall_at_ms
             .is_some_and(|then| now - then <= AFTER_STALL_MS)
     }
 
-    fn is_isolated(&self, now: i64) -> bool {
+    fn is_isolated_too_long(&self, now: i64) -> bool {
         self.isolated_since_ms
             .is_some_and(|since| now - since > MAX_ISOLATION_MS)
     }
@@ -108,18 +110,18 @@ impl MemberHealth {
     ) -> Self {
         let mut next = Self { sample, ..self };
         if sample.stall_ms > STALL_MS {
-            next.stalled_ms = Some(now);
+            next.last_stall_at_ms = Some(now);
         }
         next.isolated_since_ms =
             (sample.is_isolated && has_successor).then(|| self.isolated_since_ms.unwrap_or(now));
-        if next.is_isolated(now) {
+        if next.is_isolated_too_long(now) {
             next.unreachable_until_ms = now + WRITE_FAILURE_PENALTY_MS;
         }
         let faster_members = sample.sync_times.map_or(0, |times| {
-            let is_quicker = |other: &&SyncTimes| {
+            let is_much_faster = |other: &&SyncTimes| {
                 times.min_us > SLOW_SYNC_US.max(other.median_us.saturating_mul(SLOW_FACTOR))
             };
-            others.iter().filter(is_quicker).count()
+            others.iter().filter(is_much_faster).count()
         });
         // It takes two much faster members to count as slow, but only one to remain so. Otherwise a slow member would
         // become healthy when a fast one stops.
@@ -155,7 +157,7 @@ pub(super) fn live_members<'b>(
 impl Brokers {
     /// Updates a member's health from the `sample` in its heartbeat. Returns whether it is a slow master that has to
     /// hand over.
-    pub(crate) fn examine(
+    pub(crate) fn update_health(
         &mut self,
         report: &ReportMemberRequest<'_>,
         sample: HealthSample,
@@ -171,8 +173,8 @@ impl Brokers {
             .filter_map(|(_, broker)| broker.health.sample.sync_times)
             .collect();
         let is_master = (set.master, set.epoch) == (Some(id), report.epoch);
-        // Require a successor without recent problems, or the master role would keep rotating while no member can reach
-        // any other.
+        // A successor must itself have had no recent problem (`can_write`). Otherwise, if no member could reach any
+        // other, each new master would be found isolated in turn, and the role would rotate forever.
         let has_successor = is_master
             && self
                 .successors(set, brokers, now)
@@ -191,13 +193,13 @@ impl Brokers {
         }
         // Treat any health problem as a write failure, so that elections avoid this member for
         // `WRITE_FAILURE_PENALTY_MS`.
-        broker.heartbeat.could_not_write_ms = Some(now);
+        broker.heartbeat.last_write_failure_ms = Some(now);
         // `record_write_failure` returns whether the member is master and another broker can replace it.
         broker.health.is_slow(now) && self.record_write_failure(report, set, now)
     }
 
     /// The slow and the unreachable members of a set.
-    pub(crate) fn verdict(&self, set: &str, now: i64) -> UnhealthyMembers {
+    pub(crate) fn unhealthy_members(&self, set: &str, now: i64) -> UnhealthyMembers {
         let ids = |is_affected: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
             let affected = members.filter(|(_, broker)| is_affected(&broker.health, now));
@@ -222,12 +224,12 @@ impl Brokers {
             follows
                 && set.in_sync.contains(id)
                 && broker.heartbeat.intact
-                && !broker.health.has_stalled(now)
+                && !broker.health.has_stalled_recently(now)
                 && !self.is_suspected(broker)
         })
     }
 
-    /// An election without the present master, if its disk hangs or its slaves do not reach it.
+    /// Decides on an election that replaces the master, if its disk hangs or it has been isolated for too long.
     pub(super) fn replace_unhealthy_master(
         &self,
         set: &BrokerSet,
@@ -237,7 +239,7 @@ impl Brokers {
         let (id, master) =
             live_members(set, brokers, now).find(|(id, _)| set.master == Some(*id))?;
         let hangs = master.health.hangs();
-        if !hangs && !master.health.is_isolated(master.heartbeat.at_ms) {
+        if !hangs && !master.health.is_isolated_too_long(master.heartbeat.at_ms) {
             return None;
         }
         let successors = self.successors(set, brokers, now);
@@ -248,8 +250,9 @@ impl Brokers {
         let Decision::Elect { in_sync, .. } = &mut decision else {
             return None;
         };
-        // Keep an isolated master in the in-sync set, which would otherwise have one member. It has all confirmed
-        // messages, and may well be able to reach its successor.
+        // If the new master would be the only in-sync member, keep the isolated old master in the set. The old master
+        // has all acknowledged messages, and may be able to connect to the new one even though connections to it have
+        // failed.
         if !hangs && in_sync.len() == 1 && master.heartbeat.intact {
             in_sync.insert(id);
         }

@@ -1,5 +1,9 @@
-//! The latest heartbeat (a *report*) of each broker, from which the master of each broker set is elected. This state is
-//! not replicated: every broker reports to every name server, so any of them can become the Raft leader at any time.
+//! The latest heartbeat (a *report*) of each broker, from which the name servers elect the master of each broker *set*
+//! (the replicas with one broker name). This state is not replicated: every broker reports to every name server, so any
+//! of them can become the Raft leader at any time.
+//!
+//! Each election starts a new *epoch* of the set. A broker's *store* is the unique id of its data folder, which
+//! distinguishes two brokers that claim the same `brokerId`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +12,7 @@ use minimq_protocol::header::ReportMemberRequest;
 use super::decide::{HEARTBEAT_TIMEOUT_MS, Heartbeat, NoMasterReason};
 use super::health::MemberHealth;
 use super::state::{BrokerSet, MAX_MEMBERS, Member, is_valid_text};
-use super::suspicion::{FailoverWatch, MAX_REPORT_GAP_MS};
+use super::suspicion::{FailoverWatch, MAX_HEARTBEAT_GAP_MS};
 
 /// Brokers by set and `brokerId`.
 #[derive(Debug)]
@@ -19,10 +23,10 @@ pub struct Brokers {
     pub(super) set_size: Option<usize>,
     /// When the last heartbeat of any broker arrived.
     pub(super) last_report_ms: i64,
-    /// Since when reports have come without a long gap.
+    /// Since when this name server has been receiving heartbeats without a long gap.
     pub(super) awake_since_ms: i64,
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
-    /// The epoch of each set, and when this name server learned of it.
+    /// By set name: `(the set's epoch, the time in ms when this name server learned of it)`.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     /// The brokers that administrators want as masters.
     pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
@@ -51,12 +55,12 @@ pub(super) struct Broker {
     /// The broker counts as lost after this time, unless it reports again.
     alive_until_ms: i64,
     pub(super) member: Member,
-    /// The in-sync set that a master wants, and the version of the one that it is to replace.
+    /// A master's proposal for the in-sync replicas: `(version of the list to replace, broker ids)`.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
     duplicate: Option<DuplicateStore>,
 }
 
-/// Another store that reports with a broker's id and address.
+/// What is known about a second store that reports with this broker's id and address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DuplicateStore {
     /// The original store has been silent since the new one appeared, as after a disk replacement.
@@ -68,7 +72,7 @@ enum DuplicateStore {
 /// Why a broker's report is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Two brokers cannot have one id.
+    /// Another live broker of the set has this `brokerId`.
     #[error(
         "the broker at {addr} is {set} with brokerId={id} too; give each broker of a set its own brokerId. If that is this \
          broker's address, both advertise it: check brokerIP1"
@@ -84,7 +88,7 @@ pub enum Refused {
     /// Too many brokers.
     #[error("this name server hears {MAX_MEMBERS} brokers, no more are allowed")]
     Full,
-    /// A name or an address cannot be stored.
+    /// The name or address in this header field is invalid.
     #[error("{0}: {error}", error = super::state::Void::Text)]
     Text(&'static str),
     /// The in-sync set is not a list of numbers.
@@ -123,8 +127,8 @@ impl Brokers {
         Self { set_size, ..self }
     }
 
-    /// Records a broker's heartbeat. `committed_store` is the store id that Raft has for its `brokerId`, which takes
-    /// precedence over another store with that `brokerId`.
+    /// Records a broker's heartbeat. `committed_store` is the store id that the Raft state has for this `brokerId`. If
+    /// two stores claim the id, that one wins.
     ///
     /// # Errors
     /// [`Refused`].
@@ -153,9 +157,9 @@ impl Brokers {
         });
         let in_sync = in_sync.transpose()?;
         // Refuse a second store under this `brokerId` while the first is alive, unless Raft has committed the second.
-        let before = self.sets.get(set).and_then(|brokers| brokers.get(&id));
-        let same_store = before.filter(|broker| broker.member.store == report.store_id);
-        if let Some(other) = before
+        let previous = self.sets.get(set).and_then(|brokers| brokers.get(&id));
+        let same_store = previous.filter(|broker| broker.member.store == report.store_id);
+        if let Some(other) = previous
             && same_store.is_none()
             && other.is_alive(now)
             && committed_store != Some(report.store_id)
@@ -174,7 +178,7 @@ impl Brokers {
         let health = same_store.map(|broker| broker.health).unwrap_or_default();
         // Keep the highest epoch seen: a store restored from a disk snapshot has forgotten its latest epochs.
         let known_epoch = same_store.map_or(0, |broker| broker.heartbeat.newest_epoch);
-        if before.is_none() && self.len() >= MAX_MEMBERS {
+        if previous.is_none() && self.len() >= MAX_MEMBERS {
             self.forget_silent(now);
             if self.len() >= MAX_MEMBERS {
                 return Err(Refused::Full);
@@ -182,7 +186,7 @@ impl Brokers {
         }
         // A long gap in all heartbeats means that this name server was stalled or cut off. The fast failure detector
         // must not count that time as a broker's silence.
-        if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_REPORT_GAP_MS {
+        if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_HEARTBEAT_GAP_MS {
             self.awake_since_ms = now;
         }
         let broker = Broker {
@@ -199,11 +203,11 @@ impl Brokers {
                 intact: report.intact,
                 electable: report.electable,
                 leaving: report.leaving,
-                could_not_write_ms: self.sets.get(set).and_then(|brokers| {
+                last_write_failure_ms: self.sets.get(set).and_then(|brokers| {
                     let same_store = brokers
                         .get(&id)
                         .filter(|known| known.heartbeat.store == report.store_id);
-                    same_store?.heartbeat.could_not_write_ms
+                    same_store?.heartbeat.last_write_failure_ms
                 }),
             },
             member: Member {
@@ -221,9 +225,9 @@ impl Brokers {
         Ok(())
     }
 
-    /// Whether the sender of `report`, which has just been recorded, may take the role that the committed `set` gives
-    /// it.
-    pub(crate) fn may_act_on(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
+    /// Whether the sender of `report` may take the role, master or slave, that the Raft state `set` assigns to its
+    /// `brokerId`. Call this after recording the report.
+    pub(crate) fn may_take_role(&self, report: &ReportMemberRequest<'_>, set: &BrokerSet) -> bool {
         let id = report.broker_id;
         let is_other_store = set
             .members
@@ -289,7 +293,7 @@ impl Brokers {
             return false;
         };
         if let Some(broker) = brokers.get_mut(&report.broker_id) {
-            broker.heartbeat.could_not_write_ms = Some(now);
+            broker.heartbeat.last_write_failure_ms = Some(now);
         }
         // The sender itself never qualifies: `can_write` is false after the failure just recorded.
         let can_lead = |id: &i64| {
@@ -306,7 +310,7 @@ impl Brokers {
             && set.in_sync.iter().any(can_lead)
     }
 
-    /// The newest epoch in which a member of `set` has its role.
+    /// The highest epoch that any member of `set` reports to be in, and at least the set's committed epoch.
     pub(super) fn newest_epoch(&self, name: &str, set: &BrokerSet) -> i64 {
         let brokers = self.sets.get(name).into_iter().flatten();
         let members = brokers.filter(|(id, broker)| set.members.get(id) == Some(&broker.member));

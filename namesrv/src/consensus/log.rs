@@ -7,6 +7,9 @@
 //!
 //! After a power failure the file may end with torn records that were never synced: they are truncated. Corruption in
 //! the synced part invalidates the whole log, because a name server that forgot its vote could elect two leaders.
+//!
+//! A server that loses its log keeps its configured id, but rejoins under a new Raft id (an *incarnation*). The log may
+//! contain *catalogs*, the settings of broker clusters, which include passwords.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +28,7 @@ use super::peers::ServerId;
 use super::{ServerIdentity, Types};
 
 const FILE_NAME: &str = "log";
-const NEXT_NAME: &str = "log.next";
+const TEMP_NAME: &str = "log.next";
 const CORRUPT_NAME: &str = "log.corrupt";
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: [u8; 4] = *b"mqRL";
@@ -33,18 +36,18 @@ const HEADER_LEN: usize = 20;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
-/// A record.
+/// One record of the log file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
-    /// The first record, which names the log's owner.
+    /// The first record: the Raft id and identity of the server that owns the log.
     Owner(u64, ServerIdentity),
-    /// The vote changes.
+    /// A new vote.
     Vote(Vote<u64>),
-    /// The log grows.
+    /// An appended Raft entry.
     Entry(Entry<Types>),
     /// Entries from this index on are removed.
     Truncate(u64),
-    /// The log begins after this entry.
+    /// Entries up to and including this one are removed.
     Purge(LogId<u64>),
     /// The log is committed up to this entry.
     Committed(Option<LogId<u64>>),
@@ -87,7 +90,7 @@ impl Content {
                 self.purged = Some(to);
             }
             Record::Committed(to) => self.committed = to,
-            // The leader's snapshot may overtake one that was being built here.
+            // Ignore an outdated snapshot: a newer one may have arrived from the leader while this one was being built.
             Record::Snapshot(meta, _) if meta.last_log_id < self.snapshot_end() => {}
             Record::Snapshot(meta, state) => self.snapshot = Some((meta, state)),
         }
@@ -190,7 +193,7 @@ pub enum LogError {
 /// What to do if the synced part of the log is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfCorrupt {
-    /// There is no other copy, so only an operator may give it up.
+    /// Fail to start. Used if there is no peer to copy the log from, so that only an operator can decide to discard it.
     Refuse,
     /// The file is renamed, and the name server joins its peers as a new member.
     Rejoin,
@@ -224,7 +227,7 @@ struct Writer {
 }
 
 impl Log {
-    /// Opens the log of this server, or begins one. `path` is for errors.
+    /// Opens or creates the log of the server with the configured id `id`. `path` is only for messages.
     pub(super) fn open(
         folder: Box<dyn Folder>,
         path: PathBuf,
@@ -237,12 +240,12 @@ impl Log {
         };
         let file = folder.open(FILE_NAME).map_err(io_error)?;
         let bytes = file.read().map_err(io_error)?;
-        let (mut content, end) = match read(&bytes) {
+        let (mut content, end) = match replay(&bytes) {
             Ok(read) => read,
             Err(at) => {
                 // Start an empty log under a fresh Raft id (an incarnation), because the votes of the old id are lost.
-                let member = ServerId(id).new_incarnation();
-                let Some(member) = member.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
+                let raft_id = ServerId(id).new_incarnation();
+                let Some(raft_id) = raft_id.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
                 };
                 folder.rename(FILE_NAME, CORRUPT_NAME).map_err(io_error)?;
@@ -252,7 +255,7 @@ impl Log {
                     path.join(CORRUPT_NAME).display()
                 );
                 let mut content = Content::default();
-                content.apply(Record::Owner(member, ServerIdentity::new()));
+                content.apply(Record::Owner(raft_id, ServerIdentity::new()));
                 (content, 0)
             }
         };
@@ -268,8 +271,8 @@ impl Log {
         match &content.owner {
             None => content.owner = Some((id, ServerIdentity::new())),
             // `from_raft_id` maps any incarnation back to the server's configured id.
-            Some((member, _)) if ServerId::from_raft_id(*member).0 != id => {
-                let is = ServerId::from_raft_id(*member).0;
+            Some((raft_id, _)) if ServerId::from_raft_id(*raft_id).0 != id => {
+                let is = ServerId::from_raft_id(*raft_id).0;
                 return Err(LogError::Owner { path, is, id });
             }
             Some(_) => {}
@@ -278,7 +281,8 @@ impl Log {
         let disk_space = DiskSpace::new(path.clone());
         if let Err(error) = writer.replace(&content.records()) {
             disk_space.record_if_full(error).map_err(io_error)?;
-            // The disk is full. The first write retries the rewrite.
+            // The disk is full, which does not prevent the start. Clear the failure, so that the first write retries
+            // the rewrite.
             writer.failure = None;
         }
         Ok(Self {
@@ -290,10 +294,11 @@ impl Log {
         })
     }
 
-    /// Replaces the file by the empty log of another member, for the next start. Each later write fails.
-    pub(super) fn renew(&self, member: u64) -> io::Result<()> {
+    /// Replaces the file with an empty log owned by the new `raft_id`, to be used at the next start. All later writes
+    /// to this `Log` fail.
+    pub(super) fn reset_for_new_raft_id(&self, raft_id: u64) -> io::Result<()> {
         let mut writer = self.writer.lock();
-        writer.replace(&[Record::Owner(member, ServerIdentity::new())])?;
+        writer.replace(&[Record::Owner(raft_id, ServerIdentity::new())])?;
         writer.failure = Some("the log belongs to a new member".to_owned());
         // Unlock explicitly: tasks of the stopped name server may keep this `Log` alive for a while.
         writer.folder.unlock();
@@ -315,7 +320,8 @@ impl Log {
         self.is_writing() && self.write_start.lock().elapsed() > STALLED_AFTER
     }
 
-    /// How long the last write with a sync took. Snapshots do not count: a vote is much smaller.
+    /// How long the last fsynced write took, as an estimate for storing a vote. Snapshot writes are excluded, since
+    /// they are much larger.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
     }
@@ -323,7 +329,7 @@ impl Log {
     /// Appends records, and fsyncs them if `sync` is set. Blocks, and waits for free space if the disk is full.
     pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
         // Encode before locking: a snapshot takes long to encode, and votes need the lock.
-        let texts: Vec<Vec<u8>> = records
+        let json_records: Vec<Vec<u8>> = records
             .iter()
             .map(serde_json::to_vec)
             .collect::<Result<_, _>>()?;
@@ -341,7 +347,7 @@ impl Log {
                 writer.replace(&self.read(Content::records))?;
             }
             let started = Instant::now();
-            writer.write(&texts, sync)?;
+            writer.write(&json_records, sync)?;
             if sync && !matches!(records[..], [Record::Snapshot(..)]) {
                 *self.sync_time.lock() = started.elapsed();
             }
@@ -359,9 +365,9 @@ impl Log {
 }
 
 impl Writer {
-    fn write(&mut self, texts: &[Vec<u8>], sync: bool) -> io::Result<()> {
+    fn write(&mut self, json_records: &[Vec<u8>], sync: bool) -> io::Result<()> {
         let mut bytes = Vec::new();
-        for json in texts {
+        for json in json_records {
             encode(json, self.synced, &mut bytes)?;
         }
         let written = self.file.write_at(&bytes, self.end);
@@ -389,14 +395,14 @@ impl Writer {
             encode(&serde_json::to_vec(record)?, before, &mut bytes)?;
         }
         let next = match self.is_private {
-            true => self.folder.create_private(NEXT_NAME),
-            false => self.folder.open(NEXT_NAME),
+            true => self.folder.create_private(TEMP_NAME),
+            false => self.folder.open(TEMP_NAME),
         };
         let replaced = next.and_then(|file| {
             file.truncate(0)?;
             file.write_at(&bytes, 0)?;
             file.sync()?;
-            self.folder.rename(NEXT_NAME, FILE_NAME)?;
+            self.folder.rename(TEMP_NAME, FILE_NAME)?;
             self.folder.sync()?;
             Ok(file)
         });
@@ -421,16 +427,16 @@ fn encode(json: &[u8], synced: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-fn checksum(numbers: &[u8], json: &[u8]) -> u32 {
+fn checksum(header_fields: &[u8], json: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(numbers);
+    hasher.update(header_fields);
     hasher.update(json);
     hasher.finalize()
 }
 
 /// Replays a file. Returns the content and the end of the last valid record, or the offset of a corruption that a power
 /// failure cannot explain.
-fn read(bytes: &[u8]) -> Result<(Content, usize), usize> {
+fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
     let (mut content, mut at) = (Content::default(), 0);
     while let Some((record, _, len)) = decode(bytes.get(at..).unwrap_or_default()) {
         content.apply(record);
@@ -448,16 +454,17 @@ fn read(bytes: &[u8]) -> Result<(Content, usize), usize> {
     }
 }
 
-/// The record at the beginning, how much was synced before it, and its length.
+/// Decodes the record at the start of `bytes`. Returns
+/// `(record, synced file length when it was written, encoded length)`.
 fn decode(bytes: &[u8]) -> Option<(Record, u64, usize)> {
     let rest = bytes.strip_prefix(&MAGIC)?;
-    let (numbers, rest) = rest.split_at_checked(12)?;
+    let (header_fields, rest) = rest.split_at_checked(12)?;
     let (crc, rest) = rest.split_first_chunk()?;
-    let (len, synced) = numbers.split_first_chunk()?;
+    let (len, synced) = header_fields.split_first_chunk()?;
     let len = usize::try_from(u32::from_be_bytes(*len)).ok()?;
     let synced = u64::from_be_bytes(*synced.first_chunk()?);
     let json = rest.get(..len)?;
-    if checksum(numbers, json) != u32::from_be_bytes(*crc) {
+    if checksum(header_fields, json) != u32::from_be_bytes(*crc) {
         return None;
     }
     Some((serde_json::from_slice(json).ok()?, synced, HEADER_LEN + len))

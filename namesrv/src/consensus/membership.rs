@@ -1,10 +1,12 @@
-//! Runs a name server's Raft member: bootstrap, membership changes, and the loop in which the leader commits elections
-//! of broker masters.
+//! Runs this name server as a member of the name servers' Raft group: bootstrap, membership changes, and the loop in
+//! which the leader elects the master of each broker *set* (a master and its slaves) from the brokers' heartbeats.
 //!
-//! The group is bootstrapped from `controllerDLegerPeers` only once all peers are reachable and have the same list,
-//! which prevents two separate groups. Afterwards the leader keeps the voters in line with that list. A *slot* is an id
-//! in the list, such as `n0`. A name server that has lost its log returns to its slot under a new Raft id,
-//! an *incarnation*.
+//! The group is bootstrapped from the setting `controllerDLegerPeers` only once all peers are reachable and have the
+//! same list, which prevents two separate groups. Afterwards the leader keeps the voters in line with that list. Peers
+//! exchange their identity and view of the group in a `Hello`.
+//!
+//! A *slot* (`ServerId`) is a name in the list, such as `n0`. At first, a member's Raft id is its slot's number. A name
+//! server that has lost its log returns to its slot under a new Raft id, as a new *incarnation*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -65,7 +67,7 @@ impl Consensus {
             // This member must discard its log, and rejoin as a new incarnation.
             ending = self.renew_when_needed() => ending,
             // Its log turns out to belong to another group than its peers'.
-            ending = self.end_if_foreign() => ending,
+            ending = self.wait_until_superseded() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
             // These two track whether this name server's routes may be stale, and never end.
             () = self.watch_sets() => return,
@@ -80,7 +82,7 @@ impl Consensus {
 
     /// Whether this name server has a vote in a group that is not changing its voters.
     pub(crate) fn is_voter(&self) -> bool {
-        let membership = self.machine.membership();
+        let membership = self.state_machine.membership();
         let members = membership.membership();
         members.get_joint_config().len() == 1 && members.voter_ids().any(|id| id == self.raft_id)
     }
@@ -97,8 +99,8 @@ impl Consensus {
             logger.record(Some(problem));
             tokio::time::sleep(ROUND_INTERVAL).await;
         }
-        // If a full disk has postponed the rewrite of the log file at startup, force it with an empty write. Raft
-        // assumes that everything read from the log is durable, which holds only after that rewrite.
+        // The log file is rewritten at startup, and only then is everything read from it known to be durable, as Raft
+        // assumes. If a full disk has postponed that rewrite, force it now with an empty write and fsync.
         if self.disk_full_problem().is_some()
             && let Err(error) = super::storage::write(&self.log, Vec::new(), true).await
         {
@@ -112,7 +114,7 @@ impl Consensus {
                 log: self.log.clone(),
                 awaits_snapshots: true,
             },
-            self.machine.clone(),
+            self.state_machine.clone(),
         );
         let raft = match started.await {
             Ok(raft) => raft,
@@ -132,8 +134,8 @@ impl Consensus {
         }
     }
 
-    /// Runs concurrently with `run_rounds`, because masters must be elected even while a new name server copies the
-    /// log.
+    /// Periodically reconciles the group's membership with the peer list. This is separate from `run_rounds`, because
+    /// masters must be elected even while a new name server copies the log.
     async fn maintain_membership(
         &self,
         raft: &Raft<Types>,
@@ -148,8 +150,9 @@ impl Consensus {
         }
     }
 
-    /// In each round the leader commits what follows from the brokers' heartbeats, while followers only record when
-    /// they first saw each epoch. Returns the reason if Raft stops.
+    /// In each round the leader commits what follows from the brokers' heartbeats. Followers only record when they
+    /// first saw each set's epoch (master term), which they need if they become leader. Returns the reason if Raft
+    /// stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -168,7 +171,7 @@ impl Consensus {
                 self.commit_pending_commands(raft).await;
             } else {
                 let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
-                self.machine.read(|sets| brokers.learn(sets, now_ms));
+                self.state_machine.read(|sets| brokers.learn(sets, now_ms));
             }
             tokio::time::sleep(MIN_ROUND_INTERVAL).await;
             let _ = timeout(ROUND_INTERVAL, self.heartbeat_received.notified()).await;
@@ -222,8 +225,8 @@ impl Consensus {
         let hellos = self.hello_all().await?;
         let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
         let Some(members) = groups.find(|members| !members.is_empty()) else {
-            // No peer knows of a group. But a peer whose Raft id differs from its slot number is an incarnation, so
-            // there has been one.
+            // No peer knows of a group. But if a peer is a new incarnation, a group did exist and its log is lost. Do
+            // not silently start an empty one.
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
                 return Err(format!(
                     "{id} has given up a corrupt or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
@@ -251,7 +254,7 @@ impl Consensus {
             return Ok(());
         }
         // The slot's former member is still in the group, and only a leader can replace it.
-        check_incarnations(&hellos)?;
+        check_peers_support_incarnations(&hellos)?;
         if hellos.values().any(|hello| hello.leads) {
             return Ok(());
         }
@@ -274,8 +277,8 @@ impl Consensus {
                 .change_voters(raft, metrics, &self.hello_all().await?)
                 .await;
         }
-        // A voter whose requests fail may have a new incarnation. Errors are ignored here, because a voter that is
-        // merely down is already logged.
+        // An unresponsive voter may have come back as a new incarnation, so ask the peers for their current Raft ids.
+        // An error from `hello_all` is ignored, because a voter that is merely down is already logged.
         if members
             .voter_ids()
             .any(|id| self.network.is_unresponsive(id))
@@ -287,8 +290,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Asks all name servers of the list, this one too, for their identity and view of the group (`Hello`). Fails
-    /// unless all have started and have the same list.
+    /// Asks all name servers of the list, this one too, for their `Hello`. Fails unless all have started and have the
+    /// same list.
     async fn hello_all(&self) -> Result<BTreeMap<ServerId, Hello>, String> {
         let mut hellos = BTreeMap::new();
         for (id, addr) in self.peers.iter() {
@@ -325,17 +328,18 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
-        // If any peer is an incarnation, all must support those.
+        // Some peer is a new incarnation, which all peers must be able to address.
         if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
-            check_incarnations(hellos)?;
+            check_peers_support_incarnations(hellos)?;
         }
         let members = metrics.membership_config.membership();
-        // No catalog (of cluster settings) may be created between checking that all peers support catalogs and adding
-        // them.
-        let paused = self.catalog_server.pause_changes().await;
+        // If the log has a catalog (a cluster's shared settings), every member must support catalogs. Pause catalog
+        // changes, so that the first one cannot be created between this check and adding the members.
+        let catalog_pause_guard = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
-                let checked = hello.check_keeps_catalogs(*id, self.catalog_server.checks_access);
+                let checked =
+                    hello.ensure_supports_catalogs(*id, self.catalog_server.checks_access);
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
@@ -357,7 +361,7 @@ impl Consensus {
                     .nodes()
                     .any(|(other, _)| ServerId::from_raft_id(*other) == slot)
             {
-                check_incarnations(hellos)?;
+                check_peers_support_incarnations(hellos)?;
                 return Err(format!(
                     "{slot} has lost its store, and has yet to begin a new one"
                 ));
@@ -367,7 +371,7 @@ impl Consensus {
                 .map_err(|elapsed| elapsed.to_string())?
                 .map_err(|error| error.to_string())?;
         }
-        drop(paused);
+        drop(catalog_pause_guard);
         for id in servers
             .keys()
             .filter(|id| !members.voter_ids().any(|voter| voter == **id))
@@ -394,7 +398,7 @@ impl Consensus {
     }
 
     /// Waits until a learner has the whole log, because a voter without it would stall commits. openraft's own wait
-    /// counts entries, and so ignores a few large ones.
+    /// accepts a lag of some entries, which can be many bytes if they are large.
     async fn wait_for_learner(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
         let last = self.log.read(Content::last);
         let has_log = |metrics: &Metrics| {
@@ -417,10 +421,11 @@ impl Consensus {
     }
 
     /// The changes of broker sets that follow from the heartbeats received since this name server's start (time 0).
+    /// With `allows_unclean_election`, a broker that is not in sync may be elected.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
-        self.machine
-            .read(|sets| brokers.news(sets, now_ms, 0, self.unclean))
+        self.state_machine
+            .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
     }
 
     /// On the leader: commits one command.
@@ -439,8 +444,9 @@ impl Consensus {
     /// On the leader: commits the changes that follow from the brokers' reports.
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
-        // Commit nothing if this group is a minority of the configured peers (0: no other count is known) and a peer's
-        // group takes precedence. A master elected here would depose the one that the real group has elected.
+        // If this group has at most half of the configured peers, the rest may have formed another group. Commit
+        // nothing if that one takes precedence: a master elected here would depose the one that it has elected. (With
+        // 0, `is_minority_of` considers only the configured peers.)
         if commands.is_empty()
             || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
         {
@@ -461,7 +467,7 @@ impl Consensus {
     }
 }
 
-/// The members that answer in the slots now.
+/// The name servers that currently occupy the slots, by Raft id.
 fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentity> {
     let members = hellos
         .iter()
@@ -470,7 +476,7 @@ fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentit
 }
 
 /// Fails if a peer runs a release that cannot map an incarnation's Raft id to an address.
-fn check_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
+fn check_peers_support_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
     match hellos.iter().find(|(_, hello)| hello.member.is_none()) {
         Some((id, _)) => Err(format!(
             "a name server has lost its store, and {id} is too old to take it back. Upgrade {id}, or give the lost one an id that none had: \

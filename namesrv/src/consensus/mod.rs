@@ -1,10 +1,10 @@
-//! The Raft group of name servers that elects the master of each broker set (`enableControllerInNamesrv`). Brokers with
-//! `enableControllerMode` send heartbeats to all name servers, and the Raft leader elects a new master when one is
-//! lost. The group also replicates the catalogs, the shared settings of clusters.
+//! The Raft group of name servers (`enableControllerInNamesrv`) that elects the master of each broker set, which is a
+//! master and its slaves. Brokers with `enableControllerMode` send heartbeats to all name servers, and the Raft leader
+//! elects a new master when one is lost. The group also replicates the catalogs, the shared settings of clusters.
 //!
 //! * [`state`]: the replicated state of the broker sets
 //! * `heartbeats`, `commands`, `decide`: what brokers report, the commands that follow, and the choice of a master
-//! * `suspicion`, `health`: elections before the heartbeat timeout
+//! * `suspicion`, `health`: replacing a failed or unhealthy master without waiting for its heartbeat timeout
 //! * `log`, `disk`, `disk_space`, `storage`, `payload`: the durable Raft log and its content
 //! * `network`, `answers`: outgoing and incoming requests
 //! * `membership`, `campaign`: bootstrap, membership changes, and Raft elections
@@ -123,14 +123,14 @@ pub(crate) struct Consensus {
     run_id: u64,
     peers: Arc<Peers>,
     log: Arc<Log>,
-    machine: StateMachine,
+    state_machine: StateMachine,
     network: Network,
-    /// Set when it is certain that no other process has this id.
+    /// Raft is started only once it is certain that no other process runs with this server's id.
     raft: OnceLock<Raft<Types>>,
     brokers: Mutex<Brokers>,
     heartbeat_received: tokio::sync::Notify,
-    /// `enableElectUncleanMaster`.
-    unclean: bool,
+    /// Whether a broker outside the in-sync set may be elected (`enableElectUncleanMaster`).
+    allows_unclean_election: bool,
     started: Instant,
     permits: Arc<Semaphore>,
     /// Separate permits for Raft appends. Catalog reads cause many of them, which on a slow disk must not crowd out
@@ -142,10 +142,10 @@ pub(crate) struct Consensus {
     /// When the election timer was last reset, such as by a message from the leader or by granting a vote.
     election_timer_start: Mutex<Instant>,
     /// The broker sets that may have another master than this name server knows.
-    in_doubt: ArcSwap<BTreeSet<String>>,
+    sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
     /// Whether peers have order configurations (the queue lists of ordered topics) that this name server has not
     /// replicated yet.
-    lacks_orders: AtomicBool,
+    lacks_order_configs: AtomicBool,
     /// Whether a leader has sent entries or a heartbeat since the start.
     has_had_leader: AtomicBool,
     /// Set when this member must discard its log and rejoin.
@@ -163,7 +163,7 @@ impl Consensus {
     pub(crate) fn open(
         id: ServerId,
         peers: Peers,
-        keys: &NamesrvConfig,
+        config: &NamesrvConfig,
         client: Client,
         brokers: Brokers,
         checks_access: bool,
@@ -171,19 +171,20 @@ impl Consensus {
         if let Some(advice) = peers.advice() {
             tracing::warn!("{advice}");
         }
-        let path = keys.controller_store_path.join(id.to_string());
-        let real = RealFolder::open(&path).map_err(|source| match source.kind() {
+        let path = config.controller_store_path.join(id.to_string());
+        let folder = RealFolder::open(&path).map_err(|source| match source.kind() {
             std::io::ErrorKind::WouldBlock => LogError::InUse { path: path.clone() },
             _ => LogError::Io {
                 path: path.clone(),
                 source,
             },
         })?;
+        // A corrupt log can be replaced from the peers, but a single name server has none.
         let if_corrupt = match peers.ids().count() {
             1 => IfCorrupt::Refuse,
             _ => IfCorrupt::Rejoin,
         };
-        let log = Arc::new(Log::open(Box::new(real), path.clone(), id.0, if_corrupt)?);
+        let log = Arc::new(Log::open(Box::new(folder), path.clone(), id.0, if_corrupt)?);
         if !checks_access && log.read(log::Content::needs_access_control) {
             let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
                           earlier settings. To do without access control, switch it off at the brokers, remove this folder \
@@ -200,14 +201,14 @@ impl Consensus {
             raft_id,
             identity,
             run_id: fastrand::u64(..),
-            machine: StateMachine::new(log.clone()),
+            state_machine: StateMachine::new(log.clone()),
             network: Network::new(client, peers.clone()),
             peers,
             log,
             raft: OnceLock::new(),
             heartbeat_received: tokio::sync::Notify::new(),
             brokers: Mutex::new(brokers),
-            unclean: keys.enable_elect_unclean_master,
+            allows_unclean_election: config.enable_elect_unclean_master,
             started: Instant::now(),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             append_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
@@ -215,8 +216,8 @@ impl Consensus {
             leadership_check: tokio::sync::Mutex::default(),
             stopped: CancellationToken::new(),
             election_timer_start: Mutex::new(Instant::now()),
-            in_doubt: ArcSwap::default(),
-            lacks_orders: AtomicBool::new(false),
+            sets_with_uncertain_master: ArcSwap::default(),
+            lacks_order_configs: AtomicBool::new(false),
             has_had_leader: AtomicBool::new(false),
             rejoin_reason: watch::Sender::new(None),
             membership_problem: Mutex::default(),
@@ -229,7 +230,8 @@ impl Consensus {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Why this member has stopped permanently. After a failed write, only a restart can determine what is on disk.
+    /// Why this member has stopped, if it has. It never resumes in this process: after a failed write, for example,
+    /// only a restart can determine what is on disk.
     pub(crate) fn ending(&self) -> Option<Ending> {
         self.ending.borrow().clone()
     }
@@ -271,8 +273,8 @@ impl Consensus {
 }
 
 /// The client that reaches the other name servers, with this one's own TLS settings and account.
-pub(crate) fn client(keys: &NamesrvConfig) -> Result<Client, minimq_remoting::TlsError> {
-    let signer = match (&keys.access_key, &keys.secret_key) {
+pub(crate) fn client(config: &NamesrvConfig) -> Result<Client, minimq_remoting::TlsError> {
+    let signer = match (&config.access_key, &config.secret_key) {
         (Some(access_key), Some(secret_key)) => {
             let account = Credentials::new(access_key.clone(), secret_key);
             Some(Arc::new(account) as Arc<dyn RequestSigner>)
@@ -283,13 +285,14 @@ pub(crate) fn client(keys: &NamesrvConfig) -> Result<Client, minimq_remoting::Tl
         connect_timeout: Duration::from_secs(1),
         silence: Duration::from_secs(5),
         signer,
-        tls: keys.client_tls(),
+        tls: config.client_tls(),
         ..ClientConfig::default()
     })
 }
 
-/// Times in ms. Elections begin in [`campaign`]. To openraft, `election_timeout_min` is then only the time for a vote, and
-/// `election_timeout_max` how long a follower refuses votes after a heartbeat.
+/// openraft's settings; times are in ms. Its own election timer is disabled, because [`campaign`] starts the elections.
+/// So `election_timeout_min` only limits the time for a vote request, and `election_timeout_max` is how long a follower
+/// refuses to vote after a leader's heartbeat.
 fn raft_config() -> openraft::Config {
     openraft::Config {
         cluster_name: "name servers".to_owned(),
@@ -298,7 +301,7 @@ fn raft_config() -> openraft::Config {
         election_timeout_min: 900,
         election_timeout_max: 1_000,
         install_snapshot_timeout: 10_000,
-        // What one request carries stays far below the size of a frame.
+        // Keeps one append request far below the maximum frame size.
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(1_000),
         max_in_snapshot_log_to_keep: 200,

@@ -1,5 +1,9 @@
-//! The Raft transport between name servers (request `AGREE`). Each Raft message carries the random store id of its
-//! intended recipient, so that a name server of another group, or one that has lost its log, refuses it.
+//! The Raft transport between name servers (request `AGREE`), and the *hello* with which a name server describes
+//! itself.
+//!
+//! A name server has three ids: its `ServerId` (or *slot*) in the configured peer list, its Raft node id (`member`),
+//! and the random id of its store. Each Raft message carries the store id of its intended recipient, so that a name
+//! server of another group, or one that has lost its log, refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -35,7 +39,7 @@ pub(super) mod step {
     pub(crate) const VOTE: &str = "vote";
     /// The whole state, for a follower that is far behind.
     pub(crate) const SNAPSHOT: &str = "snapshot";
-    /// Asks the leader to change the order configuration of a topic.
+    /// Asks the leader to change a topic's order configuration, the fixed list of queues for ordered messages.
     pub(crate) const ORDER: &str = "order";
 }
 
@@ -50,13 +54,13 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Hello {
     /// The id of the name server's store.
     pub(super) server: ServerIdentity,
-    /// Distinguishes its process from others with the same id.
+    /// Identifies the running process, to tell apart two processes that claim the same id.
     pub(super) run: u64,
     /// Its `controllerDLegerPeers`.
     pub(super) peers: String,
     /// The members of the group that it knows; `None` while it starts.
     pub(super) members: Option<BTreeMap<u64, ServerIdentity>>,
-    /// Whether its release can read the commands of catalogs.
+    /// Whether its release understands the Raft commands for catalogs (the cluster-wide settings).
     #[serde(default)]
     pub(super) keeps_catalogs: bool,
     /// Its `aclEnable`.
@@ -65,10 +69,10 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
-    /// Its node id in Raft. `None`: its release cannot rejoin under a new node id.
+    /// Its node id in Raft. `None` from earlier releases, whose node id is always the slot.
     #[serde(default)]
     pub(super) member: Option<u64>,
-    /// Whether it leads a majority.
+    /// Whether it is the leader, with the support of a majority.
     #[serde(default)]
     pub(super) leads: bool,
     /// The index of the log entry that `members` comes from.
@@ -80,7 +84,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The Raft node id of the name server whose id in the peer list is `slot`.
+    /// The sender's Raft node id. `slot` is the sender's id in the peer list.
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }
@@ -321,7 +325,8 @@ fn to_rpc_failure(failure: PeerCallError) -> RpcFailure {
     }
 }
 
-/// Requests use the soft timeout. At the hard one openraft drops them, and a silent peer would go unnoticed.
+/// Requests use openraft's soft timeout. At the hard timeout, openraft would cancel the call before its failure is
+/// recorded, and an unresponsive peer would go unnoticed.
 impl RaftNetwork<Types> for Peer {
     async fn append_entries(
         &mut self,

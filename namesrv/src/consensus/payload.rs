@@ -1,8 +1,8 @@
 //! The commands and snapshots in the name servers' Raft log. They cover broker sets (masters and in-sync replicas) and
 //! catalogs (the shared settings of clusters).
 //!
-//! Until the first catalog command, the encoding is the same as in releases without catalogs. Afterwards those releases
-//! cannot read the log, so they cannot silently drop a catalog.
+//! Compatibility: until the first catalog command, the encoding is that of older releases, which have no catalogs. From
+//! then on, older releases deliberately fail to read the log, so that a downgrade cannot silently drop a catalog.
 
 use std::fmt;
 
@@ -18,6 +18,7 @@ use crate::catalog::{CatalogCommand, Catalogs, Overtaken};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum AnyCommand {
+    /// A command about a broker set.
     Set(Command),
     Catalog(CatalogCommand),
 }
@@ -25,8 +26,10 @@ pub(crate) enum AnyCommand {
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub(crate) enum NotApplied {
+    /// A broker-set command did not fit the state to which it was applied.
     #[error(transparent)]
     Set(#[from] Void),
+    /// Another catalog command was applied after this one had been validated.
     #[error(transparent)]
     Catalog(#[from] Overtaken),
 }

@@ -7,8 +7,9 @@ use std::fmt;
 /// Maximum number of peers. More would only slow down consensus.
 pub const MAX_PEERS: usize = 9;
 
-/// Set in the Raft node id of an *incarnation*: a name server that has rejoined after losing its log. The lower 32 bits
-/// are its *slot* (its number in the peer list), and the bits between are random.
+/// A name server's Raft node id is normally the number in its `ServerId`, called its *slot*. A name server that has
+/// lost its log has forgotten its votes, so it rejoins under a new Raft id, called an *incarnation*. Such an id has
+/// this bit set, the slot in its lower 32 bits, and random bits in between.
 const INCARNATION_FLAG: u64 = 1 << 63;
 const SLOT_MASK: u64 = u32::MAX as u64;
 
@@ -17,7 +18,7 @@ const SLOT_MASK: u64 = u32::MAX as u64;
 pub struct ServerId(pub u64);
 
 impl ServerId {
-    /// Reads `n0`.
+    /// Parses an id such as `n0`.
     pub fn parse(text: &str) -> Option<Self> {
         let number = text.trim().strip_prefix('n')?;
         let digits = number.bytes().all(|byte| byte.is_ascii_digit());
@@ -34,7 +35,7 @@ impl ServerId {
         })
     }
 
-    /// A fresh Raft node id for this name server, which has never voted. `None` if the slot does not fit in 32 bits.
+    /// Creates a new Raft node id for this name server. `None` if the slot does not fit in 32 bits.
     pub(super) fn new_incarnation(self) -> Option<u64> {
         (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | fastrand::u64(..) & !SLOT_MASK | self.0)
     }
@@ -54,7 +55,7 @@ impl Peers {
     /// Reads the list.
     ///
     /// # Errors
-    /// A description of valid input, to follow the word "expected".
+    /// Returns a description of valid input, which the caller prints after the word "expected".
     pub fn parse(list: &str) -> Result<Self, String> {
         let mut peers = BTreeMap::new();
         for part in list
@@ -100,7 +101,7 @@ impl Peers {
         self.0.keys().copied()
     }
 
-    /// A warning about the number of peers, if one applies.
+    /// A warning if the number of peers is even, since one peer fewer tolerates as many failures.
     pub fn advice(&self) -> Option<String> {
         let len = self.0.len();
         len.is_multiple_of(2).then(|| {

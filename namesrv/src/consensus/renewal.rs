@@ -1,9 +1,11 @@
 //! Lets a name server whose Raft log is lost or outdated rejoin as a new member. Under its old id it could vote twice
 //! in a term.
 //!
-//! The list of peers names *slots*. The first member in a slot has the slot's number as its id in Raft, and each later one a random
-//! [incarnation](ServerId::new_incarnation) of it. A name server takes one by beginning a new log. The leader sees the new id in its
-//! [`Hello`], lets it copy the log, and only then exchanges the voters.
+//! Each entry in the configured list of peers is a *slot*, identified by a `ServerId`. The first member in a slot uses
+//! the slot's number as its Raft id. To rejoin, a name server *renews* its log: it starts an empty one under a new
+//! random Raft id, an [incarnation](ServerId::new_incarnation) of the slot. The leader learns the new id from that
+//! server's [`Hello`] (its status message), replicates the log to it, and only then makes it a voter in place of the
+//! old id.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,11 +44,11 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Option<RejoinReason> {
         let leader = hellos.values().find(|hello| hello.leads)?;
-        let members = leader.members.as_ref()?;
-        let is_slot_taken = members
+        let leader_members = leader.members.as_ref()?;
+        let is_slot_taken = leader_members
             .keys()
             .any(|id| ServerId::from_raft_id(*id) == self.id);
-        if !is_slot_taken || members.get(&self.raft_id) == Some(&self.identity) {
+        if !is_slot_taken || leader_members.get(&self.raft_id) == Some(&self.identity) {
             return None;
         }
         if local_membership.nodes().next().is_none() {
@@ -54,27 +56,27 @@ impl Consensus {
             // until the leader adds it.
             return (self.raft_id == self.id.0).then_some(RejoinReason::LostLog);
         }
-        // Keep the log if it belongs to another group, or if the leader's membership is not newer: a deposed leader may
-        // not know this member yet.
+        // This member was replaced only if both memberships are of the same Raft group and the leader's is newer. An
+        // older one may come from a deposed leader that never learned of this member.
         let is_same_group = local_membership
             .nodes()
-            .any(|(id, server)| members.get(id) == Some(server));
+            .any(|(id, server)| leader_members.get(id) == Some(server));
         (is_same_group && leader.membership_index > local_membership.log_id().index())
             .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether the log lacks entries that this member has acknowledged to the sender, up to index `confirmed`. Only a
-    /// later leader may truncate those.
+    /// Whether the log has lost entries. The leader that sent `append` reports that this member has acknowledged up to
+    /// `acknowledged_index`. A shorter log is legitimate only if a later leader has truncated it.
     pub(super) fn has_lost_entries(
         &self,
         append: &AppendEntriesRequest<Types>,
-        confirmed: Option<u64>,
+        acknowledged_index: Option<u64>,
     ) -> bool {
         self.log.read(|content: &Content| {
             let has_later_leader = content
                 .vote
                 .is_some_and(|local_vote| local_vote > append.vote);
-            !has_later_leader && content.last().index() < confirmed
+            !has_later_leader && content.last().index() < acknowledged_index
         })
     }
 
@@ -88,12 +90,12 @@ impl Consensus {
             .ok()
             .and_then(|cause| *cause);
         let (id, cause) = (self.id, cause.unwrap_or(RejoinReason::LostLog));
-        let Some(member) = id.new_incarnation() else {
+        let Some(new_raft_id) = id.new_incarnation() else {
             return Ending::Failed(format!(
                 "{id} {cause}: give it an unused controllerDLegerSelfId with fewer than ten digits"
             ));
         };
-        match self.log.renew(member) {
+        match self.log.reset_for_new_raft_id(new_raft_id) {
             Ok(()) => Ending::Renewed(format!(
                 "name server {id} {cause}, and joins the others as a new member when it starts again"
             )),

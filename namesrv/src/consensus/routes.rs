@@ -1,5 +1,8 @@
-//! Detects when this name server's routes may be stale: right after a start, and while it is partitioned from its Raft
-//! group.
+//! Detects when this name server's routes may be stale, or *in doubt*: right after a start, and while it is partitioned
+//! from its Raft group.
+//!
+//! The Raft state machine (`state_machine`) records the master and the in-sync brokers of each broker set (a master and its
+//! slaves). A `View` has the routes, built from the brokers' registrations at this name server.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -10,16 +13,17 @@ use std::time::Duration;
 use super::Consensus;
 use crate::registry::View;
 
-const TICK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Consensus {
     /// Whether all elected masters have registered in `view`.
     pub(crate) fn has_masters_in(&self, view: &View) -> bool {
         if self.raft.get().is_none() {
-            // The log is not applied yet, so only an empty log proves that no master is missing.
+            // Raft has not started, so the state machine is not loaded. Only an empty Raft log then proves that no
+            // master is missing.
             return self.log.read(|content| content.last().is_none());
         }
-        self.machine.read(|sets| {
+        self.state_machine.read(|sets| {
             let mut with_master = sets.iter().filter(|(_, set)| set.master.is_some());
             with_master.all(|(name, _)| view.has_master(name))
         })
@@ -27,15 +31,15 @@ impl Consensus {
 
     /// Whether other name servers may know a newer master.
     pub(crate) fn has_sets_in_doubt(&self) -> bool {
-        !self.in_doubt.load().is_empty()
+        !self.sets_with_uncertain_master.load().is_empty()
     }
 
     /// Whether other name servers may know a better route of this topic.
     pub(crate) fn is_route_in_doubt(&self, view: &View, topic: &str) -> bool {
-        if self.lacks_orders.load(Ordering::Relaxed) {
+        if self.lacks_order_configs.load(Ordering::Relaxed) {
             return true;
         }
-        let sets = self.in_doubt.load();
+        let sets = self.sets_with_uncertain_master.load();
         !sets.is_empty()
             && view.route(topic).is_none_or(|route| {
                 let mut queues = route.queues().iter();
@@ -43,12 +47,13 @@ impl Consensus {
             })
     }
 
-    /// Sets `lacks_orders` while peers have order configurations (the queue lists of ordered topics) that this name
-    /// server has not replicated. Routes without them would send message keys to different queues.
+    /// Sets `lacks_order_configs` while peers have *orders* that this name server has not replicated yet. An order is the
+    /// fixed queue list of an ordered topic. Without it, a route would make producers map message keys to different
+    /// queues.
     pub(super) async fn watch_orders(&self) -> Infallible {
         // Poll while the local log is empty, and after that until the peers' configurations have arrived.
         while self.log.read(|content| content.last().is_none())
-            || self.lacks_orders.load(Ordering::Relaxed)
+            || self.lacks_order_configs.load(Ordering::Relaxed)
                 && self.applied_catalogs().orders().next().is_none()
         {
             let mut others_have_orders = false;
@@ -59,28 +64,28 @@ impl Consensus {
                     .await
                     .is_ok_and(|hello| hello.has_orders);
             }
-            self.lacks_orders
+            self.lacks_order_configs
                 .store(others_have_orders, Ordering::Relaxed);
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.lacks_orders.store(false, Ordering::Relaxed);
+        self.lacks_order_configs.store(false, Ordering::Relaxed);
         std::future::pending().await
     }
 
     /// Keeps `in_doubt` up to date. Never returns.
     ///
-    /// A master needs every broker of its in-sync set until Raft commits a change. So without a leader, a broker set is
-    /// in doubt if an in-sync broker is silent: either its master accepts no messages, or a majority elsewhere has
-    /// changed the set.
+    /// Without a Raft leader, this name server learns of no elections. A set's route is still safe while all its
+    /// in-sync brokers send heartbeats here. If one is silent, the set is in doubt: either its master, which needs
+    /// every in-sync broker, accepts no messages, or a majority elsewhere has changed the set.
     pub(super) async fn watch_sets(&self) {
-        let silence_ms = self.brokers.lock().heartbeat_timeout_ms;
+        let heartbeat_timeout_ms = self.brokers.lock().heartbeat_timeout_ms;
         loop {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let (now, mut in_doubt) = (self.now_ms(), BTreeSet::new());
-            // `now` counts from the start: give the brokers one timeout to report.
-            if now > silence_ms && self.leader().is_none() {
+            // `now` counts from this server's start. Give the brokers one timeout to send their first heartbeats.
+            if now > heartbeat_timeout_ms && self.leader().is_none() {
                 let brokers = self.brokers.lock();
-                self.machine.read(|sets| {
+                self.state_machine.read(|sets| {
                     for (name, set) in sets.iter() {
                         if !set
                             .in_sync
@@ -92,13 +97,13 @@ impl Consensus {
                     }
                 });
             }
-            for name in in_doubt.difference(&self.in_doubt.load()) {
+            for name in in_doubt.difference(&self.sets_with_uncertain_master.load()) {
                 tracing::warn!(
                     "this name server knows no leader and does not hear all brokers in sync of {name}: it closes the \
                      connections of clients that ask for routes to it, so that they ask another name server"
                 );
             }
-            self.in_doubt.store(Arc::new(in_doubt));
+            self.sets_with_uncertain_master.store(Arc::new(in_doubt));
         }
     }
 }

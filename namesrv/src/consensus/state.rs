@@ -1,5 +1,6 @@
-//! The state that the name servers replicate with Raft: each broker set's members, master and in-sync set. Every name
-//! server applies the same commands in the same order, so nothing here may depend on time, settings or randomness.
+//! The state that the name servers replicate with Raft: the members, master and in-sync set of each broker set (a
+//! master and its slaves). A `Command` changes it, or is rejected with a `Void` error. Every name server applies the
+//! same commands in the same order, so nothing here may depend on time, settings or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +46,9 @@ pub struct Member {
 const REMOVED: &str = "removed";
 
 impl Member {
-    /// The tombstone of a removed member. Name servers of earlier releases see a broker with a new store, and so reach
-    /// the same state. They could not read a new kind of [`Change`].
+    /// The tombstone of a removed member. Removal is not a [`Change`] of its own, because name servers of earlier
+    /// releases could not decode that. They take the tombstone for a broker with a new store, and so reach the same
+    /// state.
     pub(super) fn removed() -> Self {
         Self {
             store: REMOVED.to_owned(),
@@ -65,9 +67,9 @@ impl Member {
 pub struct Command {
     /// Name of the set. An unknown name creates a set.
     pub set: String,
-    /// The epoch that the author saw.
+    /// The epoch that the proposer saw.
     pub epoch: i64,
-    /// The version that the author saw.
+    /// The version that the proposer saw.
     pub version: i64,
     /// What changes.
     pub change: Change,
@@ -76,7 +78,8 @@ pub struct Command {
 /// What a [`Command`] changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A broker joins, or its addresses or its store change. A new store is not in sync, nor master.
+    /// A broker joins, or its addresses or its store change. A broker whose store has changed leaves the in-sync set,
+    /// and stops being master.
     Member {
         /// Its `brokerId`.
         id: i64,
@@ -119,7 +122,7 @@ pub enum Void {
     /// There are too many members.
     #[error("the name servers know {MAX_MEMBERS} brokers, no more are allowed")]
     Full,
-    /// A name or an address cannot be kept.
+    /// A name or an address is empty, too long, or has control characters.
     #[error("a name or address is empty, has control characters, or more than {MAX_TEXT} bytes")]
     Text,
 }
@@ -151,8 +154,8 @@ impl Sets {
         match command.change {
             Change::Member { id, member } => {
                 let known = set.members.contains_key(&id);
-                let all = || self.0.values().map(|set| set.members.len()).sum::<usize>();
-                if !known && all() >= MAX_MEMBERS {
+                let total_members = || self.0.values().map(|set| set.members.len()).sum::<usize>();
+                if !known && total_members() >= MAX_MEMBERS {
                     return Err(Void::Full);
                 }
                 let texts = [&command.set, &member.store, &member.addr, &member.ha_addr];
@@ -187,9 +190,9 @@ impl Sets {
         Ok(())
     }
 
-    fn change(&mut self, name: &str, change: impl FnOnce(&mut BrokerSet)) {
+    fn change(&mut self, name: &str, update: impl FnOnce(&mut BrokerSet)) {
         if let Some(set) = self.0.get_mut(name) {
-            change(set);
+            update(set);
             set.version += 1;
         }
     }
@@ -215,9 +218,9 @@ impl BrokerSet {
     }
 
     fn check_in_sync(&self, master: Option<i64>, in_sync: &BTreeSet<i64>) -> Result<(), Void> {
-        let members = in_sync.iter().all(|id| self.members.contains_key(id));
+        let are_all_members = in_sync.iter().all(|id| self.members.contains_key(id));
         match master {
-            Some(master) if members && in_sync.contains(&master) => Ok(()),
+            Some(master) if are_all_members && in_sync.contains(&master) => Ok(()),
             _ => Err(Void::NotInSync),
         }
     }

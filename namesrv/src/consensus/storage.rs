@@ -1,4 +1,6 @@
-//! Adapts the [`Log`] to openraft, and provides the state machine that applies its commands to the [`Sets`] and [`Catalogs`].
+//! Implements openraft's storage traits for the name servers' Raft group. `Storage` adapts the on-disk [`Log`].
+//! `StateMachine` applies committed commands to the replicated state: [`Sets`], the election state of each broker set
+//! (a master and its slaves), and [`Catalogs`], the cluster-wide settings such as topics.
 
 use std::fmt::Debug;
 use std::io;
@@ -24,10 +26,11 @@ use crate::catalog::Catalogs;
 
 type RaftStorageError = StorageError<u64>;
 
-/// An append request takes no further entry once it is this large, because a follower has only 375 ms to store it.
+/// An AppendEntries request takes no further entry once it is this large, because it times out unless the follower
+/// stores it within 375 ms.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
-/// The log, for writing and reading.
+/// The Raft log, as openraft reads and writes it.
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     pub(super) log: Arc<Log>,
@@ -35,7 +38,7 @@ pub(super) struct Storage {
     pub(super) awaits_snapshots: bool,
 }
 
-/// Writes to the disk on a blocking thread.
+/// Writes records on a blocking thread, and fsyncs them if `sync` is set.
 pub(super) async fn write(log: &Arc<Log>, records: Vec<Record>, sync: bool) -> io::Result<()> {
     let log = log.clone();
     let written = tokio::task::spawn_blocking(move || log.write(records, sync));
@@ -69,6 +72,7 @@ impl RaftLogReader<Types> for Storage {
         let mut bytes = 0;
         let fits = |entry: &&Entry<Types>| {
             let has_room = bytes < FULL_APPEND_BYTES;
+            // Only catalog commands can be large, so only they are counted.
             bytes += catalog_bytes(entry);
             has_room
         };
@@ -105,7 +109,7 @@ impl RaftLogStorage<Types> for Storage {
         &mut self,
         committed: Option<LogId<u64>>,
     ) -> Result<(), RaftStorageError> {
-        // If this record is lost, the leader sends it again.
+        // No fsync: if the commit index is lost, the leader sends it again.
         self.write(vec![Record::Committed(committed)], false).await
     }
 
@@ -133,10 +137,12 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn purge(&mut self, to: LogId<u64>) -> Result<(), RaftStorageError> {
-        // openraft purges while another task saves the leader's snapshot. A crash between the two would lose both.
+        // openraft may purge entries while another task is still saving the snapshot that replaces them. A crash then
+        // would leave neither the entries nor the snapshot, so wait for the snapshot first.
         while self.awaits_snapshots && self.log.read(Content::snapshot_end) < Some(to) {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            // This fails if the snapshot could not be written.
+            // An empty write fails if an earlier write has failed. That ends the wait if the snapshot could not be
+            // saved.
             self.write(Vec::new(), false).await?;
         }
         self.write(vec![Record::Purge(to)], true).await
@@ -217,7 +223,7 @@ impl StateMachine {
         read(&self.applied.read().sets)
     }
 
-    async fn save(
+    async fn save_snapshot(
         &self,
         meta: SnapshotMeta<u64, ServerIdentity>,
         state: CommittedState,
@@ -268,7 +274,7 @@ impl RaftStateMachine<Types> for StateMachine {
         meta: &SnapshotMeta<u64, ServerIdentity>,
         state: Box<CommittedState>,
     ) -> Result<(), RaftStorageError> {
-        self.save(meta.clone(), (*state).clone()).await?;
+        self.save_snapshot(meta.clone(), (*state).clone()).await?;
         self.restore(meta.clone(), *state);
         Ok(())
     }
@@ -296,7 +302,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
         };
         let catalogs = self.catalogs.borrow().clone();
         let state = CommittedState { sets, catalogs };
-        self.save(meta.clone(), state.clone()).await?;
+        self.save_snapshot(meta.clone(), state.clone()).await?;
         Ok(Snapshot {
             meta,
             snapshot: Box::new(state),

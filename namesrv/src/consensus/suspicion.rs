@@ -1,8 +1,9 @@
-//! The name server's failure detector for brokers with `quickFailover`. A master is suspected, and replaced before the
-//! normal heartbeat timeout, after a short silence or when its connection closes.
+//! The failure detector with which the name servers replace the master of a broker set (a master and its slaves) early,
+//! if the brokers have `quickFailover` on. A master is *suspected* after a short gap in its heartbeats ("reports"), or
+//! when its connection closes, and is then replaced before the normal heartbeat timeout.
 //!
-//! A false suspicion is safe, because it only starts an election. The new master still waits for the lease that it
-//! granted the old master to expire, and the old master cannot confirm messages without the new one.
+//! A false suspicion is safe. As a slave, the new master has granted the old one a lease, and it waits for that lease
+//! to expire before it takes over. The old master cannot acknowledge sends once that slave stops replicating from it.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use super::health::live_members;
 use super::heartbeats::{Broker, Brokers};
 use super::state::{BrokerSet, Sets};
 
-/// The time that a broker gets to connect again and report, ms.
+/// How long a broker whose connection has closed may take to reconnect and send a heartbeat.
 const RECONNECT_MS: i64 = 300;
-/// If no broker at all has reported for this long, this name server was stalled or cut off, ms.
-pub(super) const MAX_REPORT_GAP_MS: i64 = 700;
+/// If no heartbeat of any broker arrives for this long, this name server assumes that it was itself stalled or cut off.
+pub(super) const MAX_HEARTBEAT_GAP_MS: i64 = 700;
 
 /// The failure detector's state for one broker with `quickFailover`.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +56,7 @@ impl Brokers {
         }
     }
 
-    /// Whether enough members report for a quick failover.
+    /// Whether at least two members of the set use quick failover and are not suspected.
     pub(super) fn can_fail_over(&self, set: &str) -> bool {
         let members = self.sets.get(set).into_iter().flat_map(BTreeMap::values);
         members
@@ -71,8 +72,9 @@ impl Brokers {
             .any(|broker| broker.failover_watch.is_some())
     }
 
-    /// Whether a broker has been silent or disconnected for too long. Only time during which heartbeats of other
-    /// brokers arrived is counted.
+    /// Whether a broker has been silent or disconnected for too long. Only the time from `awake_since_ms` to
+    /// `last_report_ms` counts, in which this name server received heartbeats without a long gap. So its own stall
+    /// raises no suspicion.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.failover_watch.is_some_and(|watch| {
@@ -102,7 +104,8 @@ impl Brokers {
         })
     }
 
-    /// An election without the present master. `None` unless the others could take messages without it.
+    /// Elects a successor if the master is suspected or has restarted. `None` if it is neither, or if the remaining
+    /// members could not safely accept messages.
     fn replace_suspect(
         &self,
         set: &BrokerSet,
@@ -120,7 +123,8 @@ impl Brokers {
         let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // A slave that left the in-sync set for its slow disk keeps replicating, and rejoins as soon as it is needed.
+        // Besides a successor, there is a slave with a slow disk. Such a slave is outside the in-sync set, but keeps
+        // replicating and rejoins when needed, so it counts as a replica for the new master.
         let has_standby =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others

@@ -42,14 +42,16 @@ impl Scene {
             for (broker_id, vitals) in (0..).zip(all) {
                 let report = report_of(broker_id, self.set.epoch);
                 self.brokers.hear(&report, None, self.now).unwrap();
-                self.hands_over |= self.brokers.examine(&report, *vitals, &self.set, self.now);
+                self.hands_over |= self
+                    .brokers
+                    .update_health(&report, *vitals, &self.set, self.now);
             }
         }
         self
     }
 
     fn slow(&self) -> Vec<i64> {
-        self.brokers.verdict("a", self.now).slow
+        self.brokers.unhealthy_members("a", self.now).slow
     }
 
     /// The new master and its in-sync set.
@@ -140,7 +142,10 @@ fn an_isolated_master_is_replaced_when_its_slaves_have_had_time_to_connect() {
     assert_eq!(scene.report(&all[..1], 10_000).election(), None);
     assert_eq!(scene.report(&all, 3_000).election(), None);
     assert_eq!(scene.report(&all, 750).election(), Some((1, [1, 2].into())));
-    assert_eq!(scene.brokers.verdict("a", scene.now).unreachable, [0]);
+    assert_eq!(
+        scene.brokers.unhealthy_members("a", scene.now).unreachable,
+        [0]
+    );
 }
 
 #[test]
