@@ -168,8 +168,8 @@ impl NameServer {
             access_addresses: Default::default(),
             open_sets: Default::default(),
             order_lock: Mutex::default(),
-            registered: DashMap::new(),
-            slow_permits: Semaphore::new(config_values.max_slow_requests),
+            broker_connections: DashMap::new(),
+            running_permits: Semaphore::new(config_values.max_slow_requests),
             waiting_permits: Semaphore::new(config_values.max_waiting_requests),
             started: Instant::now(),
             stopping: AtomicBool::new(false),
@@ -318,7 +318,9 @@ impl Running {
     fn spawn_timers(&self, config_values: &NamesrvConfig) {
         let period = Duration::from_millis(config_values.scan_not_active_broker_interval);
         let state = self.state.clone();
-        self.spawn_periodic(FIRST_SCAN_DELAY.min(period), period, move || state.scan());
+        self.spawn_periodic(FIRST_SCAN_DELAY.min(period), period, move || {
+            state.remove_silent_brokers()
+        });
         let state = self.state.clone();
         self.spawn_periodic(
             KV_LOG_DELAY_AND_INTERVAL.0,

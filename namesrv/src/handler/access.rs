@@ -17,7 +17,7 @@ use super::{Refusal, State, kv};
 use crate::catalog::{self, CommandLog};
 use crate::config::NamesrvConfig;
 
-/// Requests that need no account: those that only read, and the report of a proxy, which has none.
+/// Requests that need no account: those that only read, and `REPORT_PROXY`, because proxies have no account.
 const PUBLIC_CODES: &[i32] = &[
     request::GET_ROUTEINFO_BY_TOPIC,
     request::GET_BROKER_CLUSTER_INFO,
@@ -51,6 +51,7 @@ const MUTATING_CODES: &[i32] = &[
     request::UPDATE_NAMESRV_CONFIG,
     request::QUERY_DATA_VERSION,
     request::ADD_WRITE_PERM_OF_BROKER,
+    // A broker's heartbeat for elections, and Raft messages between name servers.
     request::REPORT_MEMBER,
     request::AGREE,
     request::ELECT_MASTER,
@@ -65,7 +66,7 @@ const BROKER_CODES: [i32; 4] = [
     request::REPORT_MEMBER,
 ];
 
-const CLOSED_TO_GATEWAYS: &str = "this name server has no access control, and its brokers may have, so the request does not pass the \
+const GATEWAY_REFUSAL_REMARK: &str = "this name server has no access control, and its brokers may have, so the request does not pass the \
                                   proxy's port: set aclEnable at the name servers, or use their inner addresses";
 
 /// The settings for [`AccessControl`](minimq_common::acl::AccessControl).
@@ -82,16 +83,18 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     }
 }
 
-/// Keeps the Super users of the catalogs in force as admin accounts, so that an operator has one password for all roles.
+/// Watches the catalogs, and makes their users of type `Super` admin accounts of this name server, so that an operator
+/// has one password for brokers and name servers.
 pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // A name server that shares a broker's user file already has these users.
+    // There is nothing to do without access control or catalogs, or if this name server reads the user file of a broker
+    // in its process (`has_broker_users`), which has these users already.
     let (Some(access), Some(consensus), false) =
         (&state.access, &state.consensus, state.has_broker_users)
     else {
         return;
     };
-    // The account with which name servers sign keeps its definition in the ACL file, so that the others still admit a
-    // name server whose catalog lags.
+    // A catalog user must not override the account with which name servers sign their requests to each other. Otherwise
+    // a name server whose catalog lags could be locked out by the others.
     let own_account = state.config.get().access_key.clone();
     let mut catalogs = consensus.catalogs().subscribe();
     let mut applied_revisions = Vec::new();
@@ -109,13 +112,13 @@ pub(crate) async fn follow_administrators(state: Arc<State>) {
 }
 
 impl State {
-    fn check(
+    fn check_acl(
         &self,
         access: &AccessControl,
         request: &Command,
         connection: &Connection,
     ) -> Result<(), AclError> {
-        if self.is_from_own_program(request) {
+        if self.is_signed_by_embedded_server(request) {
             return Ok(());
         }
         if self.has_broker_users {
@@ -139,9 +142,9 @@ impl State {
 
     /// Whether the request is signed with the account that the servers embedded in one program share. They must reach
     /// each other before the broker has written its user file.
-    fn is_from_own_program(&self, request: &Command) -> bool {
-        let keys = self.config.get();
-        let (Some(name), Some(secret)) = (&keys.access_key, &keys.secret_key) else {
+    fn is_signed_by_embedded_server(&self, request: &Command) -> bool {
+        let config = self.config.get();
+        let (Some(name), Some(secret)) = (&config.access_key, &config.secret_key) else {
             return false;
         };
         let field = |name| request.ext.get(name).unwrap_or_default();
@@ -150,13 +153,14 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Whether to refuse a client whose connection a proxy forwards (its gateway). A name server without access control
-    /// trusts such clients only if there are brokers, and all have registered as admitting anybody (`open_sets`).
+    /// Whether to refuse a client that connects through a proxy (a gateway), when this name server has no access
+    /// control. Such a client is trusted only if the brokers are unprotected too: there is at least one broker set (a
+    /// master and its slaves), and each has registered as admitting anybody (`open_sets`).
     fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;
         }
-        // Only the lists of the clusters name the sets that are down.
+        // Take the set names from the cluster table, which also lists the sets that are down.
         let clusters = self.view.cluster_info_with_absent_sets().cluster_addr_table;
         let sets = Vec::from_iter(clusters.into_values().flatten());
         let open = self.open_sets.read();
@@ -172,7 +176,7 @@ impl State {
             if !PUBLIC_CODES.contains(&request.code) && self.refuses_gateway_client(connection) {
                 return Err(Refusal::With(
                     response::NO_PERMISSION,
-                    CLOSED_TO_GATEWAYS.to_owned(),
+                    GATEWAY_REFUSAL_REMARK.to_owned(),
                 ));
             }
             return Ok(());
@@ -183,7 +187,7 @@ impl State {
         if !MUTATING_CODES.contains(&request.code) {
             return Err(Refusal::not_supported(request.code));
         }
-        self.check(access, request, connection)
+        self.check_acl(access, request, connection)
             .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
     }
 
@@ -197,13 +201,16 @@ impl State {
             if self.refuses_gateway_client(connection) {
                 return Err(map::Refusal::new(
                     Reason::Denied,
-                    CLOSED_TO_GATEWAYS.to_owned(),
+                    GATEWAY_REFUSAL_REMARK.to_owned(),
                 ));
             }
             return Ok(());
         };
-        let cause = match self.check(access, request, connection) {
-            Ok(()) if self.is_from_own_program(request) || access.is_signed_by_admin(request) => {
+        let cause = match self.check_acl(access, request, connection) {
+            Ok(())
+                if self.is_signed_by_embedded_server(request)
+                    || access.is_signed_by_admin(request) =>
+            {
                 return Ok(());
             }
             Ok(()) => "no such account has signed the request".to_owned(),

@@ -22,8 +22,8 @@ use crate::catalog;
 use crate::registry::{Registration, Unregistration};
 
 impl State {
-    /// Validates and stores a broker's registration. Broker id 0 is the master of its broker set (the brokers with one
-    /// name).
+    /// Validates and stores a broker's registration. The brokers with one name form a broker set, whose master has
+    /// id 0. `lock_mode` says whether this thread may block on the registry's lock.
     pub(super) fn register(
         &self,
         request: &Command,
@@ -66,17 +66,19 @@ impl State {
             filter_servers: body.filter_server_list.as_deref(),
             connection: connection.id(),
         };
+        // A catalog holds the cluster-wide settings, such as topics and groups. Not every cluster has one.
         let clusters_with_catalog = self.clusters_with_catalog();
         let has_catalog = clusters_with_catalog.contains(header.cluster_name);
         let mut registry = self.registry(lock_mode)?;
-        // If this master displaces another that is still registered, the answer will name that one.
+        // If this master displaces another master that is still registered, the answer reports the displaced master's
+        // address.
         let previous_master = self
             .view
             .directory()
             .brokers
             .get(header.broker_name)
             .and_then(|broker| broker.data().broker_addrs.remove(&0));
-        let replaced = previous_master.filter(|addr| {
+        let replaced_master = previous_master.filter(|addr| {
             header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
         });
         let registered = registry
@@ -111,23 +113,24 @@ impl State {
             }
         }
         log_changes(&registered.changes);
-        self.registered.insert(connection.id(), connection.clone());
+        self.broker_connections
+            .insert(connection.id(), connection.clone());
         if connection.is_closed() {
             // The connection may have ended before it was added here. Then nothing else would remove the broker.
-            self.registered.remove(&connection.id());
+            self.broker_connections.remove(&connection.id());
             self.connection_closed(connection.id());
         }
         let mut answer = success(request).with_header(&RegisterBrokerResponse {
             ha_server_addr: registered.ha_server_addr.as_deref(),
             master_addr: registered.master_addr.as_deref(),
         });
-        // A mini-MQ broker asks with this field whether it may register single topics. Only such a broker gets the
-        // extra fields.
+        // A mini-MQ broker sends `TAKES_PARTS` to ask whether partial registrations (single topics) are supported.
+        // RocketMQ's brokers do not send it, and get none of the extra fields.
         if request.ext.get(TAKES_PARTS).is_some() {
             answer = answer
                 .with_ext(TAKES_PARTS, "true")
                 .with_ext(NAME_SERVER_TIME, &Clock::system().now_ms().to_string());
-            if let Some(replaced) = replaced {
+            if let Some(replaced) = replaced_master {
                 answer = answer.with_ext(REPLACED_MASTER, &replaced);
             }
         }
@@ -137,6 +140,7 @@ impl State {
         {
             answer.body = orders.to_wire().into();
         }
+        // Tell the broker which clusters have a catalog.
         Ok(catalog::with_catalog_clusters(
             answer,
             clusters_with_catalog,
@@ -164,6 +168,7 @@ impl State {
                 ""
             }
         );
+        // `true`: this stop is planned, so a broker set that loses its last address causes no warning.
         log_changes_with(&changes, true);
         Ok(success(request))
     }
@@ -188,12 +193,14 @@ impl State {
     }
 
     pub(super) fn cluster_info(&self, request: &Command) -> Command {
-        // RocketMQ ignores the client's version here too.
+        // The JSON dialect depends only on the configuration. As in RocketMQ, the client's version is ignored for this
+        // request.
         let flavour = if self.config.get().standard_json_for_all {
             Flavour::Standard
         } else {
             Flavour::Fastjson
         };
+        // Absent sets are broker sets that have recently lost their last registered broker.
         let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
             self.view.cluster_info_with_absent_sets()
         } else {
@@ -268,6 +275,6 @@ impl State {
     }
 }
 
-fn saturating_i32(topics: usize) -> i32 {
-    i32::try_from(topics).unwrap_or(i32::MAX)
+fn saturating_i32(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
 }

@@ -1,6 +1,8 @@
 //! Handles the requests that put, get, delete and list the name server's key-value configuration (`KVConfigManager` of
-//! RocketMQ 4.9.8). The namespace of ordered topics has its own accessors, because its values may be replicated with
-//! Raft.
+//! RocketMQ 4.9.8).
+//!
+//! The namespace `ORDER_TOPIC_CONFIG` maps each ordered topic to its "order": the fixed list of brokers and queue
+//! counts, such as `broker-a:4;broker-b:4`. It has its own accessors, because its values may be replicated with Raft.
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -12,12 +14,13 @@ use minimq_protocol::{Command, HeaderError};
 use super::{HandlerResult, Refusal, State, success};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
-/// In RocketMQ 3.x: returns the keys with a value. In 5.x this code means something else.
+/// In RocketMQ 3.x, this request code returns the keys that have a given value. RocketMQ 5.x reuses it for another
+/// request.
 pub(super) const GET_KV_CONFIG_BY_VALUE: i32 = 217;
-/// In RocketMQ 3.x: deletes the keys with a value.
+/// In RocketMQ 3.x, this request code deletes the keys that have a given value.
 pub(super) const DELETE_KV_CONFIG_BY_VALUE: i32 = 218;
 
-/// Whether a request 217 or 218 has the meaning of 3.x.
+/// Whether a request with code 217 or 218 is one of the 3.x requests above. Only those have a `namespace` field.
 pub(super) fn is_by_value(request: &Command) -> bool {
     request.ext.get("namespace").is_some()
 }
@@ -32,11 +35,11 @@ impl State {
         })?;
         let value = header.value;
         match header.namespace {
-            ORDER_TOPIC_CONFIG => self.set_order(header.key, value)?,
+            ORDER_TOPIC_CONFIG => self.validate_and_store_order(header.key, value)?,
             namespace => self
                 .kv
                 .put(namespace, header.key, value)
-                .map_err(not_stored)?,
+                .map_err(log_and_refuse)?,
         }
         tracing::info!(
             "KV configuration: {} {} set to {}",
@@ -53,15 +56,18 @@ impl State {
             ORDER_TOPIC_CONFIG => self.order_of(header.key),
             namespace => self.kv.get(namespace, header.key),
         };
-        let value = value.ok_or_else(|| no_item(&header))?;
-        Ok(with_value(request, &value))
+        let value = value.ok_or_else(|| not_found(&header))?;
+        Ok(value_answer(request, &value))
     }
 
     pub(super) fn delete_kv(&self, request: &Command) -> HandlerResult {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         match header.namespace {
             ORDER_TOPIC_CONFIG => self.store_order(header.key, None)?,
-            namespace => self.kv.delete(namespace, header.key).map_err(not_stored)?,
+            namespace => self
+                .kv
+                .delete(namespace, header.key)
+                .map_err(log_and_refuse)?,
         }
         tracing::info!(
             "KV configuration: {} {} deleted",
@@ -92,8 +98,8 @@ impl State {
         let keys = self
             .kv
             .keys_with_value(header.namespace, header.key)
-            .ok_or_else(|| no_item(&header))?;
-        Ok(with_value(request, &keys))
+            .ok_or_else(|| not_found(&header))?;
+        Ok(value_answer(request, &keys))
     }
 
     /// Deletes the keys that have a given value. Despite its name, the header field `key` holds that value.
@@ -101,7 +107,7 @@ impl State {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         self.kv
             .delete_value(header.namespace, header.key)
-            .map_err(not_stored)?;
+            .map_err(log_and_refuse)?;
         tracing::info!(
             "KV configuration: keys with value {} in {} deleted",
             header.key,
@@ -111,17 +117,17 @@ impl State {
     }
 }
 
-fn with_value(request: &Command, value: &str) -> Command {
+fn value_answer(request: &Command, value: &str) -> Command {
     success(request).with_header(&GetKVConfigResponse { value: Some(value) })
 }
 
-fn no_item(header: &GetKVConfigRequest<'_>) -> Refusal {
+fn not_found(header: &GetKVConfigRequest<'_>) -> Refusal {
     let (namespace, key) = (header.namespace, header.key);
     let remark = format!("No config item, Namespace: {namespace} Key: {key}");
     Refusal::With(response::QUERY_NOT_FOUND, remark)
 }
 
-pub(super) fn not_stored(error: crate::kv_config::KvError) -> Refusal {
+pub(super) fn log_and_refuse(error: crate::kv_config::KvError) -> Refusal {
     tracing::error!("the KV configuration was not changed: {error}");
     Refusal::error(error)
 }

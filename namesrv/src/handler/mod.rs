@@ -1,10 +1,15 @@
 //! Handles requests (`DefaultRequestProcessor` of RocketMQ 4.9.8). [`Handler`] receives them from a connection and
 //! calls the function for the request code, which is in `brokers`, `topics`, `kv` or `configuration`.
 //!
-//! Route requests are answered at once from the view, the registry's read-only side. Requests that may take long (large
-//! registrations, lists of many topics, writing files) or would wait for the registry's lock are postponed. Once all
-//! requests from the same socket read are decoded, they run on a blocking thread, together with all that came after
-//! them, so that the order is kept.
+//! The *registry* holds the registrations of the broker sets (each a master and its slaves) behind a lock. The *view*
+//! is its read-only side, from which route requests are answered at once.
+//!
+//! A request is *postponed* if it may take long (a large registration, a list of many topics, a file write) or would
+//! wait for the registry's lock. All later requests from the same socket read are postponed too, to keep their order.
+//! At the end of that read they run on a blocking thread.
+//!
+//! Name servers may form a Raft group, which elects masters and stores each cluster's *catalog* (its topics, groups and
+//! other settings). Those requests go to `Consensus`.
 
 mod access;
 mod brokers;
@@ -42,15 +47,16 @@ use crate::registry::{Change, Registry, View};
 
 /// A registration with a longer body is decoded on another thread.
 const LARGE_BODY: usize = 8 * 1024;
-/// With more topics than this, requests that visit all of them run on another thread.
-const MANY_TOPICS: usize = 500;
+/// A request that visits all topics, or all broker sets, is postponed if there are more of them than this.
+const MAX_INLINE_ENTRIES: usize = 500;
 /// Limit in bytes of the answers to postponed requests of one read. Further requests are answered "system busy".
 const MAX_POSTPONED_ANSWER_BYTES: usize = 16 << 20;
 
-/// How long after its start a name server waits for the elected masters. Clients wait 3 s for a route.
+/// For at most this long after its start, a name server delays route lookups until the elected masters have registered.
+/// It is below the clients' timeout of 3 s.
 const WARM_UP: Duration = Duration::from_millis(2_500);
 
-/// Remark of "system busy" (2), as clients know it.
+/// The remark that RocketMQ's clients expect with the response code `SYSTEM_BUSY`.
 pub(crate) const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for a while";
 
 /// Called when a request has changed the configuration.
@@ -65,7 +71,8 @@ pub(crate) struct State {
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
     /// The `remotingAccessAddr` of each set that has one.
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
-    /// The fingerprint that each broker has registered, by broker address.
+    /// The fingerprint that each broker has registered, by broker address. Clients use this identifier to verify that
+    /// an address leads to the right broker.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
     /// The broker sets whose masters admit any client.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
@@ -76,15 +83,16 @@ pub(crate) struct State {
     pub(crate) access: Option<Arc<AccessControl>>,
     /// Whether `access` includes the users of a broker in the same program.
     pub(crate) has_broker_users: bool,
-    /// What keeps the enclosing `minimq node` from being ready; `None` outside of a node.
+    /// If this name server runs inside `minimq node` (several servers in one process): the problems that keep that
+    /// process from being ready.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
     pub(crate) deployment: Option<Deployment>,
     /// This name server's Raft member; `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
-    pub(crate) registered: DashMap<u64, Connection>,
+    pub(crate) broker_connections: DashMap<u64, Connection>,
     /// Limits how many connections run postponed requests at the same time.
-    pub(crate) slow_permits: Semaphore,
+    pub(crate) running_permits: Semaphore,
     /// Limits how many connections run postponed requests or wait to do so.
     pub(crate) waiting_permits: Semaphore,
     pub(crate) started: Instant,
@@ -153,7 +161,7 @@ impl State {
     }
 
     /// Removes brokers that have been silent for too long. Waits for the registry's lock.
-    pub(crate) fn scan(&self) {
+    pub(crate) fn remove_silent_brokers(&self) {
         let kept_ms = self.config.get().absent_broker_keep_time.into();
         self.registry
             .lock()
@@ -161,7 +169,7 @@ impl State {
         let changes = self.registry.lock().scan(self.now_ms());
         for change in &changes {
             if let Change::Expired { connection, .. } = change
-                && let Some((_, connection)) = self.registered.remove(connection)
+                && let Some((_, connection)) = self.broker_connections.remove(connection)
             {
                 connection.close(CloseReason::Requested("its broker was silent for too long"));
             }
@@ -169,14 +177,14 @@ impl State {
         log_changes(&changes);
     }
 
-    /// Whether this name server has just started, and lacks the routes of masters that it knows of.
+    /// Whether this name server has just started, and some elected master has not registered with it yet.
     pub(crate) fn is_warming_up(&self) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             self.started.elapsed() < WARM_UP && !consensus.has_masters_in(&self.view)
         })
     }
 
-    /// Whether the answer must wait for registrations.
+    /// Whether the request is a lookup whose answer would be incomplete, because this name server is still warming up.
     fn must_wait_for_warm_up(&self, request: &Command) -> bool {
         [
             request::GET_ROUTEINFO_BY_TOPIC,
@@ -194,7 +202,7 @@ impl State {
             request.code == request::GET_ROUTEINFO_BY_TOPIC
                 && consensus
                     .is_route_in_doubt(&self.view, request.ext.get("topic").unwrap_or_default())
-                && !self.registered.contains_key(&connection.id())
+                && !self.broker_connections.contains_key(&connection.id())
         })
     }
 
@@ -220,9 +228,11 @@ impl State {
             | request::GET_TOPICS_BY_CLUSTER
             | request::GET_UNIT_TOPIC_LIST
             | request::GET_HAS_UNIT_SUB_TOPIC_LIST
-            | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => self.view.topic_count() > MANY_TOPICS,
+            | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => {
+                self.view.topic_count() > MAX_INLINE_ENTRIES
+            }
             request::GET_BROKER_CLUSTER_INFO | request::GET_SYSTEM_TOPIC_LIST_FROM_NS => {
-                self.view.directory().brokers.len() > MANY_TOPICS
+                self.view.directory().brokers.len() > MAX_INLINE_ENTRIES
             }
             _ => false,
         }
@@ -244,8 +254,8 @@ impl State {
                 Command::response_to(request, code).with_remark(remark)
             }
         };
-        if is_authorized && let Some(change) = self.audit(request, connection) {
-            change.answered(&answer);
+        if is_authorized && let Some(audit_record) = self.audit(request, connection) {
+            audit_record.answered(&answer);
         }
         Some(answer)
     }
@@ -278,6 +288,7 @@ impl State {
             request::REGISTER_BROKER => self.register(request, connection, lock_mode),
             request::UNREGISTER_BROKER => self.unregister(request, connection, lock_mode),
             request::QUERY_DATA_VERSION => self.query_data_version(request, lock_mode),
+            // The cluster listing also tells clients which broker sets are inactive, and which clusters have a catalog.
             request::GET_BROKER_CLUSTER_INFO => Ok(catalog::with_catalog_clusters(
                 self.catalogs()
                     .announce_inactive_sets(self.cluster_info(request)),
@@ -296,7 +307,8 @@ impl State {
             request::GET_KV_CONFIG => self.get_kv(request),
             request::DELETE_KV_CONFIG => self.delete_kv(request),
             request::GET_KVLIST_BY_NAMESPACE => self.list_kv(request),
-            // In RocketMQ 5.x these codes have other meanings, and no namespace.
+            // RocketMQ 5.x reuses these two codes for other requests, which have no `namespace` field. The guards
+            // exclude those.
             kv::GET_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => self.get_kv_by_value(request),
             kv::DELETE_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => {
                 self.delete_kv_by_value(request)
@@ -327,7 +339,7 @@ impl State {
     async fn acquire_slow_permits(&self) -> Option<[SemaphorePermit<'_>; 2]> {
         let waiting = self.waiting_permits.try_acquire().ok()?;
         // The semaphore is never closed.
-        let running = self.slow_permits.acquire().await.ok()?;
+        let running = self.running_permits.acquire().await.ok()?;
         Some([running, waiting])
     }
 }
@@ -356,8 +368,8 @@ impl Service for Handler {
             return match state.check_access(&request, answers.connection()) {
                 Err(Refusal::With(code, remark)) => answers.refuse(request.id(), code, &remark),
                 _ => {
-                    let change = state.audit(&request, answers.connection());
-                    consensus.spawn_request(request, change, answers);
+                    let audit_record = state.audit(&request, answers.connection());
+                    consensus.spawn_request(request, audit_record, answers);
                 }
             };
         }
@@ -367,12 +379,13 @@ impl Service for Handler {
             if let Err(refusal) = state.check_catalog_access(&request, answers.connection()) {
                 return answers.answer(request.id(), refusal.to_answer(&request));
             }
-            let change = state.audit(&request, answers.connection());
+            let audit_record = state.audit(&request, answers.connection());
             let responder = answers.later(request.id());
-            return consensus.serve_catalog(request, change, responder);
+            return consensus.serve_catalog(request, audit_record, responder);
         }
         if state.should_disconnect(&request, answers.connection()) {
-            // RocketMQ's clients stay with a name server that answers, even with an error.
+            // Close the connection instead of refusing: RocketMQ's clients do not switch to another name server as long
+            // as they get any answer.
             let reason = CloseReason::Requested("this name server is cut off from the others");
             return answers.connection().close(reason);
         }
@@ -455,7 +468,8 @@ impl Service for Handler {
         if let Some(consensus) = &state.consensus {
             consensus.connection_closed(id);
         }
-        if state.registered.remove(&id).is_none() || state.stopping.load(Ordering::Relaxed) {
+        if state.broker_connections.remove(&id).is_none() || state.stopping.load(Ordering::Relaxed)
+        {
             return;
         }
         tracing::info!(peer = %connection.peer(), %reason, "the connection of a broker has ended");
@@ -479,12 +493,12 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
     requests.iter().map(answer).collect()
 }
 
-/// Logs the changes.
+/// Logs changes of the registry, such as brokers that have joined or expired.
 pub(crate) fn log_changes(changes: &[Change]) {
     log_changes_with(changes, false);
 }
 
-/// Like `log_changes`. After a `planned_stop`, a broker without an address is no cause for a warning.
+/// Like `log_changes`. With `planned_stop`, a `BrokerDown` is expected, and is not logged as a warning.
 fn log_changes_with(changes: &[Change], planned_stop: bool) {
     for change in changes {
         match change {

@@ -6,17 +6,19 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::internal::catalog::map;
 use tokio::runtime::Handle;
 
-use super::kv::not_stored;
+use super::kv::log_and_refuse;
 use super::{Refusal, State};
 use crate::catalog::OrderChange;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
-/// Maximum number of configurations migrated to the catalog in one round, because operators' changes wait meanwhile.
+/// Maximum number of configurations that one call of `migrate_orders_to_catalog` moves. It holds `order_lock`, which
+/// blocks operators' changes.
 const MAX_MIGRATED_PER_ROUND: usize = 50;
 
 impl State {
     pub(super) fn order_of(&self, topic: &str) -> Option<String> {
-        // The file is read first, because a configuration may be on its way from there into the catalog.
+        // Read the file first. A migration adds the value to the catalog and then removes it from the file, so reading
+        // in the other order could miss it in both.
         let local = self.kv.get(ORDER_TOPIC_CONFIG, topic);
         self.catalogs().order_of(topic).or(local)
     }
@@ -34,7 +36,13 @@ impl State {
         orders
     }
 
-    pub(super) fn set_order(&self, topic: &str, requested: &str) -> Result<(), Refusal> {
+    /// Stores the configuration that an admin tool requests, after correcting it: RocketMQ's tool lists all brokers of
+    /// the cluster, including inactive ones, in arbitrary order.
+    pub(super) fn validate_and_store_order(
+        &self,
+        topic: &str,
+        requested: &str,
+    ) -> Result<(), Refusal> {
         let order = self
             .catalogs()
             .corrected_order(topic, self.order_of(topic), requested)
@@ -46,13 +54,14 @@ impl State {
     pub(super) fn store_order(&self, topic: &str, order: Option<String>) -> Result<(), Refusal> {
         let _one_at_a_time = self.order_lock.lock();
         let change = order.clone().map_or(OrderChange::Remove, OrderChange::Set);
-        let is_in_catalog = match self.ask_leader(topic, change) {
+        let is_in_catalog = match self.store_in_catalog(topic, change) {
             Ok(is_in_catalog) => is_in_catalog,
-            // The catalog's value would hide a local one, so there is no fallback.
+            // The catalog already has a value, which takes precedence over the file. Storing the change locally would
+            // have no effect.
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
-            // The leader may run an earlier release. Store the value locally; it is migrated later.
+            // The Raft leader may run a release without this request. Store the value locally; it is migrated later.
             Err(_) => false,
         };
         // The local file keeps the value only if no catalog has taken it.
@@ -60,10 +69,11 @@ impl State {
             Some(order) => self.kv.put(ORDER_TOPIC_CONFIG, topic, &order),
             None => self.kv.delete(ORDER_TOPIC_CONFIG, topic),
         }
-        .map_err(not_stored)
+        .map_err(log_and_refuse)
     }
 
-    /// Moves order configurations from the file into the entries of their topics, unchanged. Blocks.
+    /// Moves order configurations from the local file to the catalog, for the topics that a catalog has. A value that
+    /// is already in the catalog wins. Blocks.
     pub(crate) fn migrate_orders_to_catalog(&self) {
         let _one_at_a_time = self.order_lock.lock();
         let catalogs = self.catalogs();
@@ -73,7 +83,7 @@ impl State {
             .filter(|(topic, _)| catalogs.has_topic(topic))
             .take(MAX_MIGRATED_PER_ROUND)
         {
-            if self.ask_leader(&topic, OrderChange::Adopt(order)) != Ok(true) {
+            if self.store_in_catalog(&topic, OrderChange::Adopt(order)) != Ok(true) {
                 return;
             }
             if let Err(error) = self.kv.delete(ORDER_TOPIC_CONFIG, &topic) {
@@ -86,7 +96,7 @@ impl State {
     }
 
     /// Sends a change to the Raft leader. Returns whether a catalog has taken it.
-    fn ask_leader(&self, topic: &str, change: OrderChange) -> Result<bool, map::Refusal> {
+    fn store_in_catalog(&self, topic: &str, change: OrderChange) -> Result<bool, map::Refusal> {
         match self
             .consensus
             .as_ref()

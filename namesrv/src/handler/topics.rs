@@ -1,5 +1,5 @@
 //! The name server's handlers for route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ
-//! 4.9.8).
+//! 4.9.8). A "set" is a broker set: a master, which routes list under broker id 0, and its slaves.
 
 use bytes::Bytes;
 use minimq_protocol::Command;
@@ -24,15 +24,15 @@ impl State {
             accept_standard_json_only: None,
         });
         let config = self.config.get();
-        let standard = request.version >= V4_9_4
+        let use_standard_json = request.version >= V4_9_4
             || header.accept_standard_json_only == Some(true)
             || config.standard_json_for_all;
-        let flavour = if standard {
+        let flavour = if use_standard_json {
             Flavour::Standard
         } else {
             Flavour::Fastjson
         };
-        let order = match config.order_message_enable {
+        let order_topic_conf = match config.order_message_enable {
             true => self.order_of(header.topic),
             false => None,
         };
@@ -45,24 +45,24 @@ impl State {
         let body = self.view.route(header.topic).and_then(|route| {
             absent_queues.retain(|queues| route.queue_of(&queues.broker_name).is_none());
             let sets = || route.queues().iter().map(|queue| &queue.broker);
-            // Rust clients get the real master instead of a load balancer: they follow a failover at once, and tools
-            // need the brokers' addresses.
-            let has_balancers = request.language != Language::Rust && {
+            // A set may advertise a load balancer in place of its master. Rust clients get the real master anyway: they
+            // follow a failover at once, and the admin tools need the brokers' addresses.
+            let needs_load_balancers = request.language != Language::Rust && {
                 let addresses = self.master_addresses.read();
                 sets().any(|set| addresses.contains_key(&**set.name()))
             };
             let needs_substitute_master = request.language == Language::Go
                 && sets().any(|set| !set.members().addrs.contains_key(&MASTER_ID));
-            if order.is_none()
+            if order_topic_conf.is_none()
                 && absent_queues.is_empty()
-                && !has_balancers
+                && !needs_load_balancers
                 && !needs_substitute_master
             {
                 return route.body(flavour);
             }
-            let mut data = route.data(order)?;
+            let mut data = route.data(order_topic_conf)?;
             data.queue_datas.extend(absent_queues);
-            if has_balancers {
+            if needs_load_balancers {
                 self.substitute_load_balancers(&mut data);
             }
             if needs_substitute_master {
@@ -83,7 +83,7 @@ impl State {
     }
 
     /// Lists a slave as master during an election, because the Go client would cache a route without a master for 30 s.
-    /// The slave holds and forwards the sends.
+    /// The slave holds the client's sends until there is a master, and forwards them.
     fn substitute_missing_masters(&self, route: &mut TopicRouteData) {
         let Some(consensus) = &self.consensus else {
             return;
