@@ -1,5 +1,6 @@
-//! [`Broker`]: the addresses and filter servers of a broker name. Routes refer to a broker, not to its addresses. So
-//! a new slave or filter server only changes the broker's generation, and no topic is rewritten.
+//! [`Broker`]: the name server's record of one broker name, with the addresses and filter servers of its master and
+//! slaves. Topic routes hold a reference to the `Broker` instead of a copy of its addresses, so a change of addresses
+//! rewrites no route. It only increments the broker's *generation*, which invalidates the cached route answers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,7 @@ pub struct Broker {
     name: Arc<str>,
     cluster: Arc<str>,
     generation: AtomicU64,
-    /// With the lock of `parking_lot`, this public type would not be `RefUnwindSafe`.
+    /// This is the standard library's lock: with that of `parking_lot`, this public type would not be `RefUnwindSafe`.
     members: RwLock<Arc<Members>>,
 }
 

@@ -1,10 +1,12 @@
 //! [`Change`]: what a registration, timeout or admin request has changed in the name server's registry of brokers and
 //! topics. Used for logging and in tests.
+//!
+//! A *broker name* is shared by a master and its slaves. Each of them has its own *address* and broker id.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A change of the registry. Its text is a line for the log.
+/// A change of the registry. `Display` formats it as a log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// An address has registered, for the first time or again.
@@ -33,27 +35,27 @@ pub enum Change {
     Topics {
         /// Broker name.
         broker: Arc<str>,
-        /// Topics that no broker had before.
+        /// The number of topics that no broker had before.
         created: usize,
-        /// Topics with other queues at this broker.
+        /// The number of topics whose queue settings at this broker have changed.
         changed: usize,
-        /// Topics that this broker no longer has.
+        /// The number of topics that this broker no longer has.
         removed: usize,
-        /// Some of their names.
+        /// A sample of the affected topics' names.
         names: Vec<String>,
     },
     /// The filter servers of a broker have changed.
     FilterServers {
-        /// Its address.
+        /// The broker's address.
         addr: Arc<str>,
-        /// Their number.
+        /// The number of filter servers that it has now.
         count: usize,
     },
     /// A broker was silent for too long. Its connection must be closed.
     Expired {
         /// The address.
         addr: Arc<str>,
-        /// The connection of its last registration.
+        /// The id of the connection on which the broker last registered.
         connection: u64,
         /// How long it was silent, ms.
         silent_ms: i64,
@@ -62,14 +64,14 @@ pub enum Change {
     AddressDown {
         /// The address.
         addr: Arc<str>,
-        /// The broker names it belonged to, and its id there.
+        /// Each `(broker name, broker id)` under which the address was registered.
         was: Vec<(Arc<str>, i64)>,
     },
     /// The last address of a broker name was removed, and its queues with it.
     BrokerDown {
         /// Broker name.
         broker: Arc<str>,
-        /// Topics that had queues there.
+        /// The number of topics that had queues at this broker.
         topics: usize,
     },
     /// An unregistration was ignored, because the address has since registered on a newer connection.
@@ -90,7 +92,7 @@ pub enum Change {
         broker: Arc<str>,
         /// Whether writing is allowed now.
         write: bool,
-        /// Topics with queues there.
+        /// The number of topics with queues at this broker.
         topics: usize,
     },
 }

@@ -1,9 +1,12 @@
-//! The registry of brokers and topics (`RouteInfoManager` of RocketMQ 4.9.8), as a state machine: its input is an
-//! event and the time, its output are the changes. It uses no sockets, no clock and no log.
+//! The name server's registry of brokers and topics (`RouteInfoManager` of RocketMQ 4.9.8). It is a pure state machine
+//! without I/O: it takes an event and the current time, and returns the resulting changes.
 //!
-//! * [`Registry`] makes changes, one at a time: see `register`, `removal` and `permission`
-//! * [`View`] is read without the registry's lock · [`Route`]: the queues of a topic, and the answer made from them
-//! * [`Broker`]: addresses and filter servers of a broker name, shared by all its routes
+//! * [`Registry`] applies one event at a time; the modules `register`, `removal` and `permission` have the events.
+//! * [`View`] is the current state, readable without the registry's lock. Its `Directory` lists the brokers and
+//!   clusters.
+//! * [`Route`] has the queues of a topic, and the answer to route requests.
+//! * [`Broker`] stands for one broker name (a master and its slaves), with its addresses and filter servers. All its
+//!   routes share it.
 //!
 //! Invariants: every address of a broker is alive; every broker has an address, every cluster a broker, every topic a
 //! queue; topics only refer to registered brokers; only masters add topics.
@@ -66,7 +69,7 @@ impl Default for Rules {
     }
 }
 
-/// Changes the registry. The [`View`] shows the result.
+/// The write side of the registry. Readers use its [`View`].
 #[derive(Debug, Default)]
 pub struct Registry {
     view: Arc<View>,
@@ -76,7 +79,7 @@ pub struct Registry {
     /// For each connection, the addresses whose last registration came on it.
     connections: HashMap<u64, BTreeSet<Arc<str>>>,
     /// For each broker name, the topics that it has registered as writable, and whose write permission was wiped since.
-    wiped: HashMap<Box<str>, HashSet<Box<str>>>,
+    write_wiped_topics: HashMap<Box<str>, HashSet<Box<str>>>,
     rules: Rules,
 }
 
@@ -158,7 +161,7 @@ impl Registry {
         if let Some(before) = &before
             && before.connection != connection
         {
-            self.leave_connection(before.connection, addr);
+            self.detach_from_connection(before.connection, addr);
         }
         self.connections
             .entry(connection)
@@ -167,7 +170,7 @@ impl Registry {
         before.is_none()
     }
 
-    fn leave_connection(&mut self, connection: u64, addr: &str) {
+    fn detach_from_connection(&mut self, connection: u64, addr: &str) {
         if let Some(addrs) = self.connections.get_mut(&connection) {
             addrs.remove(addr);
             if addrs.is_empty() {
@@ -182,7 +185,7 @@ impl Registry {
             self.view.topics.remove(topic);
             return;
         }
-        let route = self.routes.get(queues);
+        let route = self.routes.intern(queues);
         if let Some(mut slot) = self.view.topics.get_mut(topic) {
             *slot = route;
         } else {
@@ -190,8 +193,8 @@ impl Registry {
         }
     }
 
-    /// Changes or removes the queues of the selected topics and returns the number of these topics. Collects them
-    /// first, so that readers do not wait.
+    /// Applies `change` to the queues of each topic that `pick` selects; `None` removes the queues. Returns the number
+    /// of selected topics. The topics are collected first, so that readers are not blocked meanwhile.
     fn change_queues(
         &mut self,
         pick: impl Fn(&str, &Route) -> bool,

@@ -1,6 +1,6 @@
-//! Compares the registry with a simple model in random sequences of events. The model keeps plain tables, changes
-//! them as `RouteInfoManager` of RocketMQ 4.9.8 does, and computes every answer anew. After each event both must
-//! answer the same, and the invariants must hold.
+//! Property test of the name server's registry of brokers and routes against a simple model. The model keeps plain
+//! tables, changes them as `RouteInfoManager` of RocketMQ 4.9.8 does, and computes every answer anew. After each random
+//! event both must answer the same, and the registry's invariants must hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,15 +33,21 @@ enum Event {
         addr: &'static str,
         connection: u64,
     },
-    Query {
+    QueryDataVersion {
         addr: &'static str,
         version: i64,
     },
+    /// The connection with this id closes. A higher id is a newer connection.
     Close(u64),
+    /// Removes the brokers that have been silent for too long.
     Scan,
+    /// Removes the write permission from a broker's queues.
     Wipe(&'static str),
+    /// Restores the permissions that the broker registered.
     Add(&'static str),
+    /// Deletes a topic in one cluster, or with `None` in all.
     Delete(&'static str, Option<&'static str>),
+    /// Advances the time by this many ms.
     Wait(i64),
 }
 
@@ -86,7 +92,7 @@ fn events() -> impl Strategy<Value = Event> {
     prop_oneof![
         6 => register,
         1 => (one_of(&ADDRS), 0..4u64).prop_map(|(addr, connection)| Event::Unregister { addr, connection }),
-        1 => (one_of(&ADDRS), 0..3i64).prop_map(|(addr, version)| Event::Query { addr, version }),
+        1 => (one_of(&ADDRS), 0..3i64).prop_map(|(addr, version)| Event::QueryDataVersion { addr, version }),
         1 => (0..4u64).prop_map(Event::Close),
         1 => Just(Event::Scan),
         1 => one_of(&BROKERS).prop_map(Event::Wipe),
@@ -107,9 +113,10 @@ struct Model {
     registered_perms: BTreeMap<(String, String), i32>,
     /// By address: the time of the last update, the data version, and the connection.
     live: BTreeMap<String, (i64, DataVersion, u64)>,
-    filters: BTreeMap<String, Vec<String>>,
+    filter_servers: BTreeMap<String, Vec<String>>,
 }
 
+/// Maps a small random number to a data version, so that versions differ in counter, timestamp or both.
 fn version(number: i64) -> DataVersion {
     DataVersion {
         counter: number / 2,
@@ -127,8 +134,8 @@ fn topic_config(&(name, queues, perm): &(&'static str, i32, i32)) -> TopicConfig
 }
 
 impl Model {
-    /// Applies an event. A registration returns the master's address and whether it was refused; a query returns
-    /// whether the version has changed.
+    /// Applies an event. Returns `(master_address, is_refused)` for a registration, `(None, has_changed)` for a version
+    /// query, and `None` for other events.
     fn apply(&mut self, event: &Event) -> Option<(Option<String>, bool)> {
         match event {
             Event::Register {
@@ -157,14 +164,18 @@ impl Model {
                 }
                 let names = self.clusters.entry((*cluster).into()).or_default();
                 names.insert((*broker).into());
-                let mut first = !self.brokers.contains_key(*broker);
-                let new = || ((*cluster).to_owned(), BTreeMap::new());
-                let addrs = &mut self.brokers.entry((*broker).into()).or_insert_with(new).1;
+                let mut is_first_registration = !self.brokers.contains_key(*broker);
+                let new_broker = || ((*cluster).to_owned(), BTreeMap::new());
+                let addrs = &mut self
+                    .brokers
+                    .entry((*broker).into())
+                    .or_insert_with(new_broker)
+                    .1;
                 addrs.retain(|other_id, address| other_id == id || address != addr);
-                first |= addrs.insert(*id, (*addr).into()).is_none();
+                is_first_registration |= addrs.insert(*id, (*addr).into()).is_none();
                 let mut version = version(*number);
-                let known = self.live.get(*addr).map(|live| live.1);
-                let is_new = first || known != Some(version);
+                let known_version = self.live.get(*addr).map(|live| live.1);
+                let has_changed = is_first_registration || known_version != Some(version);
                 if *id == 0 {
                     for (name, config) in topics {
                         let queue = QueueData {
@@ -175,41 +186,41 @@ impl Model {
                             write_queue_nums: config.write_queue_nums,
                         };
                         let brokers = self.topics.entry(name.into()).or_default();
-                        if is_new || !brokers.contains_key(*broker) {
+                        if has_changed || !brokers.contains_key(*broker) {
                             brokers.insert((*broker).into(), queue);
                             self.registered_perms
                                 .insert((name.into(), (*broker).into()), config.perm);
                         }
                     }
                 }
-                // An incremental update that skips a version keeps the old one, so that the next full registration
-                // counts as changed.
-                if let Some(known) = known.filter(|_| is_partial)
-                    && version.counter != known.counter + 1
+                // This incremental update does not directly follow the stored version, so an update may have been
+                // missed. Keep the stored version, so that the next full registration counts as a change.
+                if let Some(known_version) = known_version.filter(|_| is_partial)
+                    && version.counter != known_version.counter + 1
                 {
-                    version = known;
+                    version = known_version;
                 }
                 let live = (self.now, version, *connection);
                 self.live.insert((*addr).into(), live);
                 match filter_servers {
                     None => {}
-                    Some(list) if list.is_empty() => _ = self.filters.remove(*addr),
-                    Some(list) => _ = self.filters.insert((*addr).into(), list.clone()),
+                    Some(list) if list.is_empty() => _ = self.filter_servers.remove(*addr),
+                    Some(list) => _ = self.filter_servers.insert((*addr).into(), list.clone()),
                 }
                 let master = self.brokers[*broker].1.get(&0).cloned();
                 let master = master.filter(|address| *id != 0 && self.live.contains_key(address));
                 return Some((master, false));
             }
             Event::Unregister { addr, connection } => {
-                let newer = self
+                let has_newer_connection = self
                     .live
                     .get(*addr)
                     .is_some_and(|live| live.2 > *connection);
-                if !newer {
+                if !has_newer_connection {
                     self.remove(addr);
                 }
             }
-            Event::Query {
+            Event::QueryDataVersion {
                 addr,
                 version: number,
             } => {
@@ -253,7 +264,7 @@ impl Model {
 
     fn remove(&mut self, addr: &str) {
         self.live.remove(addr);
-        self.filters.remove(addr);
+        self.filter_servers.remove(addr);
         for (_, addrs) in self.brokers.values_mut() {
             addrs.retain(|_, address| address != addr);
         }
@@ -297,7 +308,7 @@ impl Model {
             .iter()
             .flat_map(|b| b.broker_addrs.values())
         {
-            if let Some(servers) = self.filters.get(addr) {
+            if let Some(servers) = self.filter_servers.get(addr) {
                 let servers = servers.clone();
                 data.filter_server_table.insert(addr.clone(), servers);
             }
@@ -322,7 +333,7 @@ impl Model {
     }
 }
 
-/// Applies an event to the registry and returns its answer.
+/// Applies an event to the real registry. Returns the same as `Model::apply`.
 fn apply(registry: &mut Registry, event: &Event, now: i64) -> Option<(Option<String>, bool)> {
     match event {
         Event::Register {
@@ -365,7 +376,7 @@ fn apply(registry: &mut Registry, event: &Event, now: i64) -> Option<(Option<Str
                 connection: *connection,
             });
         }
-        Event::Query {
+        Event::QueryDataVersion {
             addr,
             version: number,
         } => {
@@ -382,15 +393,15 @@ fn apply(registry: &mut Registry, event: &Event, now: i64) -> Option<(Option<Str
     None
 }
 
-/// Checks the invariants.
+/// Asserts that the registry's tables agree with each other and have no empty entries.
 fn check_invariants(registry: &Registry) {
     let directory = registry.view.directory();
     for (name, broker) in &directory.brokers {
         let members = broker.members();
         assert!(!members.addrs.is_empty(), "{name} has no address");
-        let different: BTreeSet<_> = members.addrs.values().collect();
+        let distinct_addrs: BTreeSet<_> = members.addrs.values().collect();
         assert_eq!(
-            different.len(),
+            distinct_addrs.len(),
             members.addrs.len(),
             "{name} lists an address twice"
         );

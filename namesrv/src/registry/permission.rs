@@ -12,7 +12,7 @@ impl Registry {
         for entry in &self.view.topics {
             let queue = entry.value().queue_of(broker);
             if queue.is_some_and(|queue| queue.perm & perm::WRITE != 0) {
-                let wiped = self.wiped.entry(broker.into()).or_default();
+                let wiped = self.write_wiped_topics.entry(broker.into()).or_default();
                 wiped.insert(entry.key().clone());
             }
         }
@@ -22,7 +22,7 @@ impl Registry {
     /// Gives all queues at a broker name the permission that was registered. RocketMQ sets read and write instead, which
     /// opens read-only topics and sets that are being drained.
     pub fn add_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
-        let wiped = self.wiped.remove(broker).unwrap_or_default();
+        let wiped = self.write_wiped_topics.remove(broker).unwrap_or_default();
         self.set_permissions(broker, true, |topic, perm| {
             if wiped.contains(topic) {
                 perm | perm::WRITE

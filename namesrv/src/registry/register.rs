@@ -1,5 +1,8 @@
 //! Adds a broker's registration to the name server's registry (`RouteInfoManager` of RocketMQ 4.9.8). A registration is
 //! validated first, and then applied as a whole.
+//!
+//! As in RocketMQ, a `Broker` is a broker name, whose `Members` are a master and its slaves, each with a broker id and
+//! an address. `view` is what route lookups read, and `live` holds the last registration of each address.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -41,8 +44,9 @@ impl Registration<'_> {
         self.topics.len() == 1
     }
 
-    /// The version to remember. A partial registration reports one change. If the change before it is unknown, the
-    /// old version is kept, so that the next complete registration counts as changed.
+    /// The version of the topic table to remember. A partial registration carries a single change. If its version does
+    /// not directly follow the known one, an earlier change was missed. The known version is then kept, so that the
+    /// next complete registration counts as changed and is applied in full.
     fn version_to_store(&self, known: Option<DataVersion>) -> DataVersion {
         match known {
             Some(known)
@@ -134,8 +138,9 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// Like `register`. With `has_catalog`, a changed registration also removes the topics that it lacks: brokers that
-    /// follow a catalog of cluster settings delete topics without any tool notifying the name servers.
+    /// Like `register`. `has_catalog` says that the cluster keeps its settings centrally, in a catalog. Its brokers
+    /// then delete topics without any tool notifying the name servers, so a changed registration also removes the
+    /// topics that it omits.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -148,16 +153,16 @@ impl Registry {
         let mut members = known
             .as_ref()
             .map_or_else(Members::default, |broker| (*broker.members()).clone());
-        // If a slave has become master, its old entry is removed.
+        // Remove this address from any other broker id, as when a slave has become master.
         members
             .addrs
             .retain(|other, member_addr| *other == id || &**member_addr != addr);
-        // The stored version of the topic table counts only if this broker id is registered too. A promoted slave that
-        // fills a vacant id thus counts as changed.
+        // Ignore the version stored for this address if its broker id is vacant. A promoted slave thus counts as
+        // changed even with the same version, and its topics are stored.
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
-        let changed = known_version != Some(registration.version);
-        self.check(registration)?;
+        let is_new_version = known_version != Some(registration.version);
+        self.validate(registration)?;
         if registration.is_partial() && known_version.is_none() {
             return Err(Refused::PartOfUnknown {
                 broker: registration.broker.into(),
@@ -174,11 +179,11 @@ impl Registry {
             ))
         });
         let mut changes = Vec::new();
-        let before = members.addrs.insert(id, addr.clone());
-        if id == MASTER_ID && before.as_ref() != Some(&addr) {
+        let previous_addr = members.addrs.insert(id, addr.clone());
+        if id == MASTER_ID && previous_addr.as_ref() != Some(&addr) {
             changes.push(Change::Master {
                 broker: broker.name().clone(),
-                from: before.clone(),
+                from: previous_addr.clone(),
                 to: addr.clone(),
             });
         }
@@ -208,7 +213,12 @@ impl Registry {
         self.add_to_cluster(registration.cluster, &broker);
         if id == MASTER_ID {
             let mirrors_deletions = has_catalog || self.rules.mirror_deletions;
-            changes.extend(self.store_topics(&broker, registration, changed, mirrors_deletions));
+            changes.extend(self.store_topics(
+                &broker,
+                registration,
+                is_new_version,
+                mirrors_deletions,
+            ));
         }
         let (ha_server_addr, master_addr) = master_addresses.unzip();
         Ok(Registered {
@@ -218,7 +228,7 @@ impl Registry {
         })
     }
 
-    fn check(&self, registration: &Registration<'_>) -> Result<(), Refused> {
+    fn validate(&self, registration: &Registration<'_>) -> Result<(), Refused> {
         let rules = &self.rules;
         let &Registration {
             cluster,
@@ -229,7 +239,7 @@ impl Registry {
             topics,
             ..
         } = registration;
-        let fits = |what, name: &str| match name.len() {
+        let check_length = |what, name: &str| match name.len() {
             len if len > rules.max_name_len => Err(Refused::NameTooLong {
                 what,
                 len,
@@ -245,11 +255,11 @@ impl Registry {
             if name.is_empty() {
                 return Err(Refused::Empty(what));
             }
-            fits(what, name)?;
+            check_length(what, name)?;
         }
-        fits("HA address", ha_server_addr)?;
+        check_length("HA address", ha_server_addr)?;
         for server in registration.filter_servers.into_iter().flatten() {
-            fits("address of a filter server", server)?;
+            check_length("address of a filter server", server)?;
         }
         let count = registration.filter_servers.map_or(0, <[_]>::len);
         if count > rules.max_filter_servers {
@@ -267,7 +277,7 @@ impl Registry {
             return Ok(());
         }
         for topic in topics.values() {
-            fits("topic name", &topic.topic_name)?;
+            check_length("topic name", &topic.topic_name)?;
         }
         let upper_bound = self.view.topic_count() + topics.len();
         if upper_bound > rules.max_topics {
@@ -337,7 +347,7 @@ impl Registry {
             addr: addr.clone(),
             count: servers.len(),
         });
-        // Another broker name may have the same address.
+        // Republish every broker name that has this address, since there may be several.
         for broker in self.view.directory().brokers.values() {
             let members = broker.members();
             if members
@@ -364,8 +374,13 @@ impl Registry {
         let (mut created, mut changed) = (0, 0);
         let mut names = Vec::new();
         for topic in topics.values().filter(|topic| !topic.topic_name.is_empty()) {
-            let is_here = |route: Arc<Route>| route.queue_of(broker.name()).is_some();
-            if !is_new_version && self.view.route(&topic.topic_name).is_some_and(is_here) {
+            let has_this_broker = |route: Arc<Route>| route.queue_of(broker.name()).is_some();
+            if !is_new_version
+                && self
+                    .view
+                    .route(&topic.topic_name)
+                    .is_some_and(has_this_broker)
+            {
                 continue;
             }
             match self.store_queue(&topic.topic_name, TopicQueue::new(broker, topic)) {
@@ -392,8 +407,9 @@ impl Registry {
     }
 
     fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> StoreOutcome {
-        // The registered permission supersedes an administrator's removal of the write permission.
-        if let Some(wiped) = self.wiped.get_mut(&**queue.broker.name()) {
+        // `wiped` lists the topics whose write permission an administrator has removed. The newly registered permission
+        // overrides that.
+        if let Some(wiped) = self.write_wiped_topics.get_mut(&**queue.broker.name()) {
             wiped.remove(topic);
         }
         let mut queues = Queues::new();
@@ -418,7 +434,7 @@ impl Registry {
         StoreOutcome::Changed
     }
 
-    /// Removes the broker from all topics except these.
+    /// Removes the broker from the routes of all topics that are not in `topics`. Returns their number.
     fn remove_unlisted_topics(
         &mut self,
         broker: &Arc<Broker>,

@@ -1,17 +1,18 @@
-//! Removes brokers and topics from the name server's registry. An address is removed from the table of live addresses,
-//! from the filter servers, and from every broker name that has it.
+//! Removes brokers and topics from the name server's registry. Here a `Broker` is a broker set: a master and its
+//! slaves, which share one broker name and have one address each. A set is removed with its last address. The returned
+//! `Change`s describe what happened.
 
 use std::sync::Arc;
 
 use super::{Broker, Change, Members, Registry, TopicQueue};
 
-/// The unregistration of a broker (104). Only the address counts: if another address has taken over the broker's id,
-/// that one remains.
+/// A broker's `UNREGISTER_BROKER` request. The broker is identified by its address, not its broker id, so a newer
+/// broker with the same id at another address stays registered.
 #[derive(Debug, Clone, Copy)]
 pub struct Unregistration<'a> {
     /// The broker's address.
     pub addr: &'a str,
-    /// The connection of this request.
+    /// The id of this request's connection. Newer connections have higher ids.
     pub connection: u64,
 }
 
@@ -20,11 +21,11 @@ impl Registry {
     /// and this request of the old process came late.
     pub fn unregister(&mut self, unregistration: &Unregistration<'_>) -> Vec<Change> {
         let &Unregistration { addr, connection } = unregistration;
-        let late = self
+        let is_stale = self
             .live
             .get(addr)
             .is_some_and(|live| live.connection > connection);
-        if late {
+        if is_stale {
             return vec![Change::LateUnregistration { addr: addr.into() }];
         }
         self.remove_address(addr)
@@ -100,7 +101,7 @@ impl Registry {
         let Some((addr, live)) = self.live.remove_entry(addr) else {
             return Vec::new();
         };
-        self.leave_connection(live.connection, &addr);
+        self.detach_from_connection(live.connection, &addr);
         self.filter_servers.remove(&addr);
         let mut was = Vec::new();
         let mut brokers_without_address = Vec::new();
@@ -129,10 +130,14 @@ impl Registry {
         changes
     }
 
-    /// Removes the topics before the names, so that readers never see a topic without a broker.
+    /// Removes a broker set. Its queues leave the topic routes before its name leaves the directory, so that concurrent
+    /// readers never see a route to an unknown broker.
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
-        self.wiped.remove(&**name);
+        // Forget that an operator has revoked (wiped) the set's write permission.
+        self.write_wiped_topics.remove(&**name);
+        // In every route that has queues of this set (first closure), keep only the other sets' queues (second
+        // closure).
         let topics = self.change_queues(
             |_, route| route.queue_of(name).is_some(),
             |_, queue| (queue.broker.name() != name).then(|| queue.clone()),

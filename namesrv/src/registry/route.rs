@@ -1,5 +1,7 @@
-//! [`Route`]: the queues of a topic at its brokers, and the answer made from them. Topics with equal queues at the
-//! same brokers share one route and therefore one answer ([`Routes`]).
+//! [`Route`]: the name server's record of a topic's queue counts at each broker, with the cached answer to a route
+//! request. Topics with equal queues at the same brokers share one route and therefore one answer ([`Routes`]). A
+//! `Broker` stands for a master and its slaves, its *members*; its *generation* is a counter that grows when they
+//! change.
 
 use std::borrow::Borrow;
 use std::collections::HashSet;
@@ -18,13 +20,13 @@ use super::broker::Broker;
 pub struct TopicQueue {
     /// The broker.
     pub broker: Arc<Broker>,
-    /// Queues that can be read.
+    /// The number of readable queues.
     pub read_queue_nums: i32,
-    /// Queues that can be written.
+    /// The number of writable queues.
     pub write_queue_nums: i32,
     /// Permission bits ([`minimq_protocol::perm`]).
     pub perm: i32,
-    /// Unit bits.
+    /// RocketMQ's `topicSysFlag`, which is passed on to clients.
     pub topic_sys_flag: i32,
 }
 
@@ -39,7 +41,7 @@ impl TopicQueue {
         }
     }
 
-    fn numbers(&self) -> [i32; 4] {
+    fn settings(&self) -> [i32; 4] {
         [
             self.read_queue_nums,
             self.write_queue_nums,
@@ -59,11 +61,11 @@ impl TopicQueue {
     }
 }
 
-/// Compares the brokers themselves, not their names: a broker that was removed and has registered again is another
-/// one.
+/// Compares brokers by identity, not by name. A broker that was removed and has registered again is a new object, and
+/// must not share routes that point to the old one.
 impl PartialEq for TopicQueue {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.broker, &other.broker) && self.numbers() == other.numbers()
+        Arc::ptr_eq(&self.broker, &other.broker) && self.settings() == other.settings()
     }
 }
 
@@ -72,18 +74,18 @@ impl Eq for TopicQueue {}
 impl Hash for TopicQueue {
     fn hash<H: Hasher>(&self, state: &mut H) {
         Arc::as_ptr(&self.broker).hash(state);
-        self.numbers().hash(state);
+        self.settings().hash(state);
     }
 }
 
-/// The queues of a topic while they are collected.
+/// A buffer for building the entries of a `Route`.
 pub(super) type Queues = SmallVec<[TopicQueue; 4]>;
 
 /// The queues of a topic: at least one entry, one for each broker, sorted by broker name.
 #[derive(Debug)]
 pub struct Route {
     queues: Box<[TopicQueue]>,
-    /// The cached answers, one for each JSON flavour.
+    /// The cached answers: in standard JSON, and in the dialect of RocketMQ's Java library.
     standard: ArcSwapOption<CachedBody>,
     fastjson: ArcSwapOption<CachedBody>,
 }
@@ -115,8 +117,8 @@ impl Route {
             .find(|queue| &**queue.broker.name() == broker)
     }
 
-    /// The encoded answer to a route request, without order configuration. It is cached until a broker changes. `None`
-    /// if no broker has an address.
+    /// The encoded answer to a route request, without `orderTopicConf`. It is cached until a broker changes. `None` if
+    /// no broker has an address.
     pub fn body(&self, flavour: Flavour) -> Option<Bytes> {
         let cache = match flavour {
             Flavour::Standard => &self.standard,
@@ -195,9 +197,8 @@ impl Borrow<[TopicQueue]> for InternedRoute {
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     all: HashSet<InternedRoute>,
-    /// The number of routes after the last sweep, and of those added since.
-    kept: usize,
-    added: usize,
+    kept_by_last_sweep: usize,
+    added_since_sweep: usize,
 }
 
 /// Unused routes are searched for only after at least this many new ones.
@@ -205,16 +206,16 @@ const SWEEP_THRESHOLD: usize = 1024;
 
 impl Routes {
     /// The route with these queues. They must be sorted by broker name and not be empty.
-    pub(super) fn get(&mut self, queues: &[TopicQueue]) -> Arc<Route> {
+    pub(super) fn intern(&mut self, queues: &[TopicQueue]) -> Arc<Route> {
         if let Some(known) = self.all.get(queues) {
             return known.0.clone();
         }
         let route = Arc::new(Route::new(queues));
         self.all.insert(InternedRoute(route.clone()));
-        self.added += 1;
-        // Each change of a topic leaves an unused route behind. Sweep when there are more new routes than were in
-        // use.
-        if self.added > self.kept + SWEEP_THRESHOLD {
+        self.added_since_sweep += 1;
+        // A change of a topic may leave its old route unused. Sweep once the set has more than doubled, which keeps the
+        // amortized cost constant.
+        if self.added_since_sweep > self.kept_by_last_sweep + SWEEP_THRESHOLD {
             self.sweep();
         }
         route
@@ -224,7 +225,7 @@ impl Routes {
     pub(super) fn sweep(&mut self) {
         self.all.retain(|route| Arc::strong_count(&route.0) > 1);
         self.all.shrink_to(self.all.len() * 2);
-        (self.kept, self.added) = (self.all.len(), 0);
+        (self.kept_by_last_sweep, self.added_since_sweep) = (self.all.len(), 0);
     }
 
     #[cfg(test)]

@@ -1,5 +1,6 @@
-//! [`View`]: brokers and topics as requests read them. Reading takes no lock of the registry, so readers never wait
-//! for a registration.
+//! [`View`]: the read side of the name server's registry of brokers and topics. Reading takes no lock of the registry,
+//! so requests never wait for a registration. A `Broker` here is a whole broker set: a master and its slaves, which
+//! share a name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ const HAS_UNIT_SUB: i32 = 2;
 pub struct View {
     pub(super) topics: DashMap<Box<str>, Arc<Route>>,
     pub(super) directory: ArcSwap<Directory>,
+    /// The sets that have recently lost their last registered broker.
     pub(super) absent: AbsentSets,
 }
 
@@ -35,7 +37,8 @@ pub struct Directory {
     pub clusters: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
-/// Selects the topics of a unit list.
+/// Which topics a listing of RocketMQ's unit mode selects, by the bits of `topicSysFlag`. The numbers are request
+/// codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnitList {
     /// 311: unit topics.
@@ -126,8 +129,8 @@ impl View {
         })
     }
 
-    /// The names of clusters and brokers, because each broker has system topics with these names, and the address of
-    /// one broker.
+    /// The system topics that a name server knows: one named after each cluster, and one after each broker set. The
+    /// answer also has the address of one broker.
     pub fn system_topics(&self) -> TopicList {
         let directory = self.directory();
         let names: BTreeSet<&Arc<str>> = directory
