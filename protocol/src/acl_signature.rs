@@ -1,7 +1,9 @@
-//! Signatures of requests (`AclUtils` of RocketMQ 4.9.8). Clients make them, servers verify them.
+//! HMAC signatures for access control (`AclUtils` of RocketMQ 4.9.8). Clients sign requests, and servers verify them.
+//! The same secret also verifies the date signature of gRPC clients, and makes the *proofs* with which brokers
+//! authenticate to each other.
 //!
-//! The signature covers the body and the values of all ext fields except `Signature`, sorted by key. It does not
-//! cover code, opaque, flag and remark.
+//! A request's signature covers the values of its *ext fields* (the named fields of its header) except `Signature`,
+//! sorted by name, and then its body. It does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.
 
 use std::cmp::Ordering;
 
@@ -24,7 +26,7 @@ pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Bytes of a signature before Base64.
 const SIGNATURE_LEN: usize = 20;
 
-/// The sorted fields of a request. Ordinary requests have fewer, so this does not allocate.
+/// A request's (name, value) pairs, sorted by name. Ordinary requests have fewer than 24, so this does not allocate.
 type SortedFields<'a> = SmallVec<[(&'a str, &'a str); 24]>;
 
 /// The bytes that the signature covers.
@@ -120,8 +122,8 @@ impl SigningKey {
 
     /// Whether `signature` is the hex HMAC of `date`, which is how a gRPC SDK signs. Compares in constant time.
     ///
-    /// `date` must look like a date. Otherwise the content and signature of any captured request would be valid
-    /// credentials for ever.
+    /// `date` must look like a date, because requests are signed with the same HMAC. Otherwise an attacker could
+    /// present the signed bytes of any captured request as the "date", and use its signature as a permanent credential.
     #[must_use]
     pub fn verify_date(&self, date: &str, signature: &str) -> bool {
         let is_date_char = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);

@@ -1,5 +1,6 @@
-//! The body of a batch: small records, one after the other (`MessageDecoder` of RocketMQ 4.9.8). The broker makes a
-//! stored record from each.
+//! Encodes and decodes the body of a batch send: one record for each message, back to back (`MessageDecoder` of
+//! RocketMQ 4.9.8). A record has its total size, magic, checksum, flag and body length (4 bytes each), the body, the
+//! length of the properties (2 bytes), and the properties.
 
 use bytes::BufMut;
 

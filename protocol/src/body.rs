@@ -1,9 +1,11 @@
 //! The JSON bodies of requests and answers, and the configuration files with the same content.
 //!
-//! Each body is declared once with `body!`: for each field its JSON name, other accepted names, and its default. A body
-//! has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses the
-//! flavour (standard JSON, or the dialect of Java's fastjson) that all official clients understand. A missing member
-//! gets its default, and so does null, except in an `Option`.
+//! Each body is declared once with `body!`, which gives each field its JSON name, other accepted names, and its
+//! default. A missing JSON member gets the default, and so does null, except in an `Option`.
+//!
+//! A *flavour* is either standard JSON or the dialect of Java's fastjson. A body has the methods `from_json`,
+//! `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses the flavour that all of RocketMQ's
+//! clients can read for that body.
 
 mod acl;
 mod archive;
@@ -180,8 +182,8 @@ macro_rules! default_value {
     };
 }
 
-/// Declares an enum that is sent by its Java name. It is read from its name in any case, or from its ordinal. In a
-/// body its type is `Option`: unknown names and ordinals are read as `None`, or as the field's default.
+/// Declares an enum that is sent by its Java name. It is read from its name (case-insensitively) or from its ordinal.
+/// Body fields wrap it in an `Option`: unknown names and ordinals are read as `None`, or as the field's default.
 macro_rules! wire_enum {
     (
         $(#[$attribute:meta])*
@@ -204,7 +206,7 @@ macro_rules! wire_enum {
                 match self { $( $name::$variant => $text, )* }
             }
 
-            /// The value with this name, in any case.
+            /// The value with this name, ignoring case.
             pub fn from_name(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|value| value.as_str().eq_ignore_ascii_case(name))
             }

@@ -3,7 +3,14 @@
 use crate::internal::request_traits::Trait::{self, *};
 
 /// Declares a module of codes from rows of `NAME = number, "doc";`. A request row also lists the request's traits in
-/// brackets, such as `Changes` (it modifies state) or `Audited` (it is written to the audit log).
+/// brackets:
+///
+/// - `Changes`: modifies state. `RemovesMessages`: deletes messages. `Traffic`: produces or consumes.
+/// - `Admin`: needs an admin account. `Audited`: is written to the audit log. `ServersOnly`: only servers send it.
+/// - `ForSdks`: a proxy sends it for gRPC clients. `Forwarded`: a slave passes it to its master.
+/// - `ServedEarly`: served before the broker has the current cluster-wide settings. `ServedEarlyToSet`: the same, but
+///   only for the broker's own master or slaves.
+/// - `To…`: where a gateway relays it, if not to the master. `LongPoll`: the server may hold it.
 macro_rules! codes {
     ($(#[$attribute:meta])* request { $($name:ident = $code:literal, [$($trait:ident),*], $doc:literal;)* }) => {
         codes! { $(#[$attribute])* request { $($name = $code, $doc;)* } }
@@ -34,7 +41,15 @@ macro_rules! codes {
 
 codes! {
     /// Request codes. Each description starts with the receiver: B broker, N name server, F filter server, C client, –
-    /// unused. "Our own" marks a request that only mini-MQ has. A "set" is a broker set: a master and its slaves.
+    /// unused. It then says what the request does or returns; "it" is the receiver, and a bare number is another
+    /// request code.
+    ///
+    /// - "Our own" marks a request that only mini-MQ has. "5.x" and "stock" refer to Apache RocketMQ.
+    /// - A "set" is a broker set: a master and its slaves.
+    /// - To "receive" is to consume with POP, where each message is acknowledged, as opposed to pulling by offset.
+    /// - The "catalog" holds the cluster-wide settings at the name servers.
+    /// - The "archive" is a broker's long-term message storage.
+    /// - A "gateway" relays client connections from one public port to the servers behind it.
     request {
         SEND_MESSAGE = 10, [Traffic], "B: one message or a batch, long header names.";
         PULL_MESSAGE = 11, [Traffic, LongPoll], "B, F: messages of a queue.";
@@ -218,7 +233,8 @@ codes! {
 }
 
 codes! {
-    /// Result codes.
+    /// Result codes. "Never sent" marks a code that RocketMQ defines but no server returns. A bare number in a
+    /// description is a request code.
     response {
         SUCCESS = 0, "Done.";
         SYSTEM_ERROR = 1, "Failed; the remark says why.";

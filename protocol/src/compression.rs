@@ -100,7 +100,7 @@ impl CompressionType {
         }
     }
 
-    /// Number of the kind.
+    /// The number that stands for this algorithm in the flag word.
     #[must_use]
     #[doc(hidden)]
     pub fn value(self) -> i32 {
@@ -128,7 +128,7 @@ impl CompressionType {
         }
     }
 
-    /// The Cargo feature that has this compression.
+    /// The Cargo feature that enables this algorithm.
     #[must_use]
     #[doc(hidden)]
     pub fn feature(self) -> &'static str {

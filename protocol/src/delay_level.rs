@@ -26,7 +26,7 @@ impl DelayLevels {
             .split(' ')
             .enumerate()
             .map(|(index, item)| {
-                delay_ms(item).ok_or_else(|| DelayLevelError {
+                parse_delay_ms(item).ok_or_else(|| DelayLevelError {
                     level: index + 1,
                     item: item.to_owned(),
                 })
@@ -41,7 +41,8 @@ impl DelayLevels {
         i32::try_from(self.0.len()).unwrap_or(i32::MAX)
     }
 
-    /// The level for a message with this `DELAY`, at most the highest. `None` if the message is not delayed.
+    /// The level that applies to a message whose property `DELAY` is `level`: capped at the highest level. `None` if
+    /// the message is not delayed.
     #[must_use]
     pub fn effective(&self, level: i32) -> Option<i32> {
         (level > 0).then(|| level.min(self.max_level()))
@@ -56,7 +57,7 @@ impl DelayLevels {
 
     /// When a message stored at `store_timestamp` (ms) is due; `None` if it is not delayed.
     ///
-    /// This is also the tags code of its consume-queue entry.
+    /// The message's consume queue entry stores this time in place of the tag hash.
     #[must_use]
     pub fn due(&self, level: i32, store_timestamp: i64) -> Option<i64> {
         Some(store_timestamp.saturating_add(self.delay_ms(level)?))
@@ -83,7 +84,7 @@ impl Default for DelayLevels {
     }
 }
 
-fn delay_ms(item: &str) -> Option<i64> {
+fn parse_delay_ms(item: &str) -> Option<i64> {
     let unit = item.chars().last()?;
     let unit_ms = match unit {
         's' => 1000,

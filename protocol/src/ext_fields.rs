@@ -1,4 +1,5 @@
-//! [`ExtFields`]: the named text fields of a command, as an ordered list of slices of the frame.
+//! [`ExtFields`]: the named text fields (`extFields`) in the header of a RocketMQ request or response. A header is
+//! encoded as JSON or in a binary format; "head" below means its received bytes.
 //!
 //! Reading a frame copies nothing: a field consists of two ranges of the header bytes. Only text that is not in the
 //! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in an arena. Each thread
@@ -16,7 +17,7 @@ use crate::header::FieldSink;
 /// Limit of the fields in a header. A frame with more is refused. Official clients send at most about 30.
 pub const MAX_EXT_FIELDS: usize = 65_536;
 
-/// Signed V2 sends have up to 18 fields and must not allocate.
+/// A signed `SEND_MESSAGE_V2` request has up to 18 fields, and parsing it must not allocate.
 const INLINE_FIELDS: usize = 20;
 
 /// The ext fields of a command in the order of the frame. If a name occurs twice, both are kept and the last one
@@ -48,16 +49,16 @@ pub(crate) struct Span {
 /// Set in `Span::start` if the span refers to the arena.
 const IN_ARENA: u32 = 1 << 31;
 
-/// The header bytes and the arena.
+/// The two buffers that a `Span` can refer to.
 #[derive(Clone, Copy)]
-struct Texts<'a> {
+struct SpanBuffers<'a> {
     head: &'a [u8],
     arena: &'a str,
 }
 
-impl<'a> Texts<'a> {
+impl<'a> SpanBuffers<'a> {
     #[inline]
-    fn at(self, span: Span) -> Text<'a> {
+    fn resolve(self, span: Span) -> Text<'a> {
         if span.is_in_head() {
             Text::Head(self.head.get(span.range()).unwrap_or_default())
         } else {
@@ -130,15 +131,17 @@ impl ExtFields {
         self.empty_is_absent = true;
     }
 
-    /// Sets the header that the spans refer to. Called last by the reader. Without fields, the header is not kept.
-    pub(crate) fn attach(&mut self, head: Bytes) {
+    /// Sets the header bytes that the spans refer to. The frame parser calls this after adding all fields. Without
+    /// fields, the bytes are not kept.
+    pub(crate) fn attach_head(&mut self, head: Bytes) {
         if !self.fields.is_empty() {
             self.head = head;
         }
     }
 
-    /// Called for each `extFields` member of a JSON header. Removes the fields read so far, so that the last such
-    /// member counts. `present` is false if the member is null. Spans stay valid.
+    /// Called when the JSON parser meets an `extFields` member. Removes the fields read so far, so that the last member
+    /// wins if there are several. `present` is false if the member is null. The arena is kept, so existing spans stay
+    /// valid.
     pub(crate) fn reset(&mut self, present: bool) {
         self.fields.clear();
         self.present = present;
@@ -163,33 +166,32 @@ impl ExtFields {
         Span::in_arena(start..arena.len())
     }
 
-    /// The texts that the spans refer to.
     #[inline]
-    fn texts(&self) -> Texts<'_> {
-        Texts {
+    fn buffers(&self) -> SpanBuffers<'_> {
+        SpanBuffers {
             head: &self.head,
             arena: self.arena.text(),
         }
     }
 
     pub(crate) fn bytes(&self, span: Span) -> &[u8] {
-        self.texts().at(span).as_bytes()
+        self.buffers().resolve(span).as_bytes()
     }
 
     fn str(&self, span: Span) -> &str {
-        self.texts().at(span).as_str()
+        self.buffers().resolve(span).as_str()
     }
 
     /// Keys and values in the order of the frame, for typed headers. The value is `None` if an empty value means a
     /// missing field.
     #[inline]
     pub(crate) fn raw(&self) -> impl Iterator<Item = (&[u8], Option<Text<'_>>)> {
-        let (texts, empty_is_absent) = (self.texts(), self.empty_is_absent);
+        let (texts, empty_is_absent) = (self.buffers(), self.empty_is_absent);
         self.fields.iter().map(move |field| {
             let absent = empty_is_absent && field.value.is_empty();
             (
-                texts.at(field.key).as_bytes(),
-                (!absent).then(|| texts.at(field.value)),
+                texts.resolve(field.key).as_bytes(),
+                (!absent).then(|| texts.resolve(field.value)),
             )
         })
     }
@@ -218,7 +220,7 @@ impl ExtFields {
             .map(|field| (self.str(field.key), self.str(field.value)))
     }
 
-    /// Number of fields, doubled keys counted twice.
+    /// The number of fields, including repeated names.
     pub fn len(&self) -> usize {
         self.fields.len()
     }
@@ -255,16 +257,16 @@ impl ExtFields {
             fields,
             ..
         } = self;
-        let texts = Texts {
+        let texts = SpanBuffers {
             head,
             arena: arena.text(),
         };
-        fields.retain(|field| texts.at(field.key).as_bytes() != key.as_bytes());
+        fields.retain(|field| texts.resolve(field.key).as_bytes() != key.as_bytes());
         fields.len() != before
     }
 }
 
-/// A typed header written into ext fields.
+/// Lets a typed header write its fields into `ExtFields`.
 impl FieldSink for ExtFields {
     fn put(&mut self, key: &str, value: &str) {
         self.push(key, value);
@@ -306,8 +308,8 @@ impl fmt::Debug for ExtFields {
     }
 }
 
-/// Text that belongs to one command. Its memory is returned to a thread-local pool, so that escaped values do not need
-/// an allocation each. Every JSON send has escapes, in its properties.
+/// The buffer for one command's text that is not literally in its header. Its memory is reused through a thread-local
+/// pool. That saves an allocation for every send with a JSON header, whose message properties always contain escapes.
 #[derive(Debug, Default)]
 pub(crate) struct Arena(String);
 

@@ -1,9 +1,12 @@
-//! Frames (`RemotingCommand` of RocketMQ 4.9.8). [`check`] reads eight bytes and finds out whether a frame is
-//! complete and within the limits. [`parse`] makes a [`Command`] from a complete frame without copying. Neither
-//! panics on any input.
+//! The framing of RocketMQ's remoting protocol (`RemotingCommand` of RocketMQ 4.9.8). [`check`] reads eight bytes and
+//! finds out whether a frame is complete and within the limits. [`parse`] makes a [`Command`] from a complete frame
+//! without copying. Neither panics on any input.
 //!
-//! A frame consists of a 4-byte length, a 4-byte header word (one byte for the header's encoding, three for its
-//! length), the header and the body. [`crate::command`] reads and writes headers.
+//! A frame consists of:
+//! - the *length field* ("length word" in error texts): 4 bytes that count the rest of the frame;
+//! - the *header word*: one byte for the header's encoding, and three for its length;
+//! - the header, which [`crate::command`] reads and writes;
+//! - the body.
 
 use bytes::{Buf, Bytes};
 
@@ -29,7 +32,7 @@ pub enum Check {
     },
     /// The buffer starts with a complete frame.
     Whole {
-        /// Bytes of that frame, length word included.
+        /// Length of that frame, including the length field.
         len: usize,
     },
 }
@@ -37,10 +40,10 @@ pub enum Check {
 /// Why bytes are not a frame. The connection must be closed, because the start of the next frame is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Over the receiver's limit, by its length word alone.
+    /// The length field announces a frame above the receiver's limit.
     #[error("a frame of {len} bytes is over the limit of {max}")]
     TooLarge {
-        /// Length of the frame, length word included.
+        /// Length of the frame, including the length field.
         len: usize,
         /// The limit it was checked against.
         max: usize,
@@ -48,15 +51,15 @@ pub enum FrameError {
     /// The length is negative, or too short for the header word.
     #[error("the length word {length} is below 4")]
     BadLength {
-        /// The length word.
+        /// The value of the length field.
         length: i32,
     },
     /// The header would be longer than the frame.
     #[error("a header of {header_len} bytes does not fit the length word {length}")]
     HeaderTooLong {
-        /// Header length of the header word.
+        /// The header length that the header word states.
         header_len: usize,
-        /// The length word.
+        /// The value of the length field.
         length: usize,
     },
     /// The encoding, in the highest byte of the header word, is unknown.
@@ -94,33 +97,35 @@ pub fn check(buf: &[u8], max_frame_len: usize) -> Result<Check, FrameError> {
         return Ok(Check::Incomplete { need: PREFIX_LEN });
     };
     let word = i32::from_be_bytes(*word);
-    let length = match usize::try_from(word) {
+    let remaining_len = match usize::try_from(word) {
         Ok(length) if length >= 4 => length,
         _ => return Err(FrameError::BadLength { length: word }),
     };
-    // `length` counts the bytes after the 4-byte length field, and `len` counts the whole frame.
-    let len = length + 4;
-    if len > max_frame_len {
+    let frame_len = remaining_len + 4;
+    if frame_len > max_frame_len {
         return Err(FrameError::TooLarge {
-            len,
+            len: frame_len,
             max: max_frame_len,
         });
     }
     let Some(prefix) = buf.first_chunk::<PREFIX_LEN>() else {
-        return Ok(Check::Incomplete { need: len });
+        return Ok(Check::Incomplete { need: frame_len });
     };
-    let [.., serialize, a, b, c] = *prefix;
-    if SerializeType::from_byte(serialize).is_none() {
-        return Err(FrameError::SerializeType(serialize));
+    let [.., encoding, len_high, len_middle, len_low] = *prefix;
+    if SerializeType::from_byte(encoding).is_none() {
+        return Err(FrameError::SerializeType(encoding));
     }
-    let header_len = u32::from_be_bytes([0, a, b, c]) as usize;
-    if header_len > length - 4 {
-        return Err(FrameError::HeaderTooLong { header_len, length });
+    let header_len = u32::from_be_bytes([0, len_high, len_middle, len_low]) as usize;
+    if header_len > remaining_len - 4 {
+        return Err(FrameError::HeaderTooLong {
+            header_len,
+            length: remaining_len,
+        });
     }
-    Ok(if buf.len() < len {
-        Check::Incomplete { need: len }
+    Ok(if buf.len() < frame_len {
+        Check::Incomplete { need: frame_len }
     } else {
-        Check::Whole { len }
+        Check::Whole { len: frame_len }
     })
 }
 
@@ -132,14 +137,14 @@ pub fn parse(mut frame: Bytes) -> Result<Command, FrameError> {
         _ => return Err(FrameError::NotOneFrame { len: frame.len() }),
     }
     frame.advance(4);
-    let word = frame.get_u32();
+    let header_word = frame.get_u32();
     // `check` has verified that the header ends inside of the frame.
-    let body = frame.split_off((word & 0xFF_FFFF) as usize);
+    let body = frame.split_off((header_word & 0xFF_FFFF) as usize);
     let mut command = Command {
         body,
         ..Command::default()
     };
-    match SerializeType::from_byte((word >> 24) as u8) {
+    match SerializeType::from_byte((header_word >> 24) as u8) {
         Some(SerializeType::Rocketmq) => binary::read(frame, &mut command)?,
         _ => json::read(frame, &mut command)?,
     }

@@ -59,10 +59,10 @@ const TABLE: [(Language, &str); 14] = [
 ];
 
 impl Language {
-    /// The language in commands of this program: `JAVA`, which every release knows.
+    /// The language that mini-MQ states in the commands it sends: `JAVA`, which every RocketMQ release knows.
     ///
-    /// Only the client's heartbeats say `RUST`, because brokers show their language. It exists since 4.9.4; older
-    /// peers read it as "no language".
+    /// The Rust client's heartbeats are an exception and say `RUST`, because brokers display a client's language from
+    /// its heartbeats. RocketMQ before 4.9.4 reads `RUST` as "no language".
     pub const SENT: Language = Language::Java;
 
     /// Used for an unknown name.

@@ -3,6 +3,9 @@
 //! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). `check` distinguishes valid
 //! records, corrupt records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
 //! form: [`crate::batch`].
+//!
+//! A record has up to two checksums: RocketMQ's CRC of the body, and the *record checksum* that a mini-MQ broker
+//! appends to the properties. The `*_AT` constants are the byte positions of fields.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -54,7 +57,7 @@ impl MessageView<Bytes> {
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
         let range = self.layout.body();
-        // `Layout::of` has found the whole record in `raw`, so the range is valid.
+        // Parsing has verified that `raw` holds the whole record, so the `else` branch is never taken.
         if range.end <= self.raw.len() {
             self.raw.slice(range)
         } else {
@@ -128,7 +131,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i64(self.bytes(), PHYSICAL_OFFSET_AT)
     }
 
-    /// Flag word, see `sys_flag::message`.
+    /// The system flags: compression, transaction state and address families. See `sys_flag::message`.
     #[must_use]
     pub fn sys_flag(&self) -> i32 {
         read_i32(self.bytes(), SYS_FLAG_AT)
@@ -143,7 +146,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
     /// Address of the producer.
     #[must_use]
     pub fn born_host(&self) -> SocketAddr {
-        self.host(BORN_HOST_AT, sys_flag::message::BORN_HOST_V6)
+        self.read_address(BORN_HOST_AT, sys_flag::message::BORN_HOST_V6)
     }
 
     /// When the broker stored the message, ms since 1970.
@@ -155,7 +158,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
     /// Address of the broker that stored the message.
     #[must_use]
     pub fn store_host(&self) -> SocketAddr {
-        self.host(
+        self.read_address(
             store_host_at(self.sys_flag()),
             sys_flag::message::STORE_HOST_V6,
         )
@@ -167,7 +170,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i32(self.bytes(), reconsume_times_at(self.sys_flag()))
     }
 
-    /// Commit-log offset of the half message. Only for commit and rollback records.
+    /// For a commit or rollback record: the commit-log offset of the transaction's prepared (half) message.
     #[must_use]
     pub fn prepared_transaction_offset(&self) -> i64 {
         read_i64(
@@ -176,7 +179,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         )
     }
 
-    /// The body as stored: compressed if the flag word says so.
+    /// The body as stored: compressed if `sys_flag` says so.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.bytes().get(self.layout.body()).unwrap_or_default()
@@ -185,7 +188,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
     /// The topic.
     #[must_use]
     pub fn topic(&self) -> &str {
-        // Parsing has checked this. Without `unsafe` it must be checked again.
+        // Parsing has validated the UTF-8, but skipping this second validation would need `unsafe`.
         std::str::from_utf8(self.bytes().get(self.layout.topic()).unwrap_or_default())
             .unwrap_or_default()
     }
@@ -232,7 +235,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         }
     }
 
-    /// Whether the body has the stored checksum. Like Java, accepts any checksum if there is no body.
+    /// Whether the body matches its stored CRC. Like RocketMQ, accepts any CRC if the body is empty.
     #[must_use]
     pub fn body_crc_holds(&self) -> bool {
         let body = self.body();
@@ -263,9 +266,9 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         }
     }
 
-    /// Reads the IP address and the 4-byte port at `at`. `v6_flag` is the bit of the flag word that marks this address
-    /// as IPv6.
-    fn host(&self, at: usize, v6_flag: i32) -> SocketAddr {
+    /// Reads the IP address and the 4-byte port at `at`. `v6_flag` is the bit of `sys_flag` that marks this address as
+    /// IPv6.
+    fn read_address(&self, at: usize, v6_flag: i32) -> SocketAddr {
         let (bytes, is_v6) = (self.bytes(), self.sys_flag() & v6_flag != 0);
         let ip = if is_v6 {
             IpAddr::from(read::<16>(bytes, at))
@@ -296,8 +299,8 @@ impl<B: AsRef<[u8]>> std::fmt::Debug for MessageView<B> {
 
 /// The records in an answer to a pull or query. They follow each other without count or separator.
 ///
-/// If a record is wrong but its size is known, returns its error and continues after it. Any other error is the last
-/// item. (RocketMQ ignores everything after the first wrong record.)
+/// If a record is malformed but its size is known, the iterator yields its error and continues after it. Any other
+/// error ends the iteration. (RocketMQ ignores everything after the first malformed record.)
 #[must_use]
 pub fn split_records(raw: Bytes) -> Records {
     Records { rest: raw }

@@ -1,5 +1,5 @@
-//! The id that a broker assigns to a stored message (`MessageClientIDSetter` of RocketMQ 4.9.8).
-//! [`crate::unique_key`] has the id that the producer assigns.
+//! The *offset id*, which a broker assigns to a stored message (`MessageClientIDSetter` of RocketMQ 4.9.8). A message
+//! also has a second id, the *unique key*, which its producer assigns: see [`crate::unique_key`].
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -7,13 +7,13 @@ use std::str::FromStr;
 
 use crate::hex;
 
-/// Length of the longest id of either kind, which has an IPv6 address.
+/// Maximum number of characters in an offset id or a unique key. Ids with an IPv6 address are the longest.
 pub const MAX_ID_LEN: usize = 56;
 
 /// The id that a broker assigns: its address and the record's offset in the commit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OffsetId {
-    /// The store host, as clients reach the broker.
+    /// The address of the broker that stored the message, as advertised to clients.
     pub host: SocketAddr,
     /// Commit-log offset of the record, in bytes.
     pub physical_offset: i64,
@@ -39,7 +39,7 @@ pub enum MessageIdError {
     Port {
         /// The text.
         id: String,
-        /// The value at the port's place.
+        /// The value decoded from the id's port field.
         port: i32,
     },
 }

@@ -32,7 +32,7 @@ pub const BENCHMARK_TOPIC: &str = "BenchmarkTest";
 pub const TRANS_HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// Topic that marks half messages as finished.
 pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
-/// Topic of half messages that were given up.
+/// Topic of half messages whose transactions the broker has stopped checking.
 pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// Default topic of message traces.
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
@@ -86,7 +86,7 @@ pub const MAX_TOPIC_LEN: usize = 127;
 /// Longest group, in characters.
 pub const MAX_GROUP_LEN: usize = 255;
 
-/// Why a broker refuses a topic name. The text is the remark of the answer, its code is 1.
+/// Why a broker refuses a topic name. The error's text is sent in the answer, with the code `SYSTEM_ERROR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// Empty or only white space.
@@ -100,7 +100,7 @@ pub enum TopicNameError {
     TooLong,
 }
 
-/// Why a client refuses a topic or group name of its user.
+/// Why the client library rejects a topic or group name that the application has given.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientNameError {
     /// The topic is empty or only white space.
@@ -212,7 +212,7 @@ pub fn is_system_topic(topic: &str) -> bool {
     SYSTEM_TOPICS.contains(&topic) || topic.starts_with(SYSTEM_TOPIC_PREFIX)
 }
 
-/// The remark of a refusal (code 1) to change a reserved topic.
+/// The error text (remark) of the `SYSTEM_ERROR` answer to a request that would change a reserved topic.
 #[must_use]
 pub fn system_topic_remark(topic: &str) -> String {
     format!("The topic[{topic}] is conflict with system topic.")
@@ -234,7 +234,7 @@ pub fn is_send_forbidden(topic: &str) -> bool {
     )
 }
 
-/// The remark of a refusal (code 16) to send to a topic.
+/// The error text (remark) of the `NO_PERMISSION` answer to a send to a forbidden topic.
 #[must_use]
 pub fn send_forbidden_remark(topic: &str) -> String {
     format!("Sending message to topic[{topic}] is forbidden.")
@@ -293,7 +293,7 @@ pub fn with_namespace<'a>(resource: &'a str, namespace: &str) -> Cow<'a, str> {
         return resource.into();
     }
     let (prefix, name) = split_prefix(resource);
-    if qualified_by(name, namespace) {
+    if has_namespace(name, namespace) {
         return resource.into();
     }
     format!("{prefix}{namespace}{NAMESPACE_SEPARATOR}{name}").into()
@@ -316,7 +316,7 @@ pub fn without_any_namespace(resource: &str) -> Cow<'_, str> {
 /// Removes this namespace from a topic or group. Keeps any other one.
 #[must_use]
 pub fn without_namespace<'a>(resource: &'a str, namespace: &str) -> Cow<'a, str> {
-    if namespace.is_empty() || !qualified_by(split_prefix(resource).1, namespace) {
+    if namespace.is_empty() || !has_namespace(split_prefix(resource).1, namespace) {
         return resource.into();
     }
     without_any_namespace(resource)
@@ -350,7 +350,7 @@ fn split_namespace(name: &str) -> Option<(&str, &str)> {
         .filter(|(namespace, _)| !namespace.is_empty())
 }
 
-fn qualified_by(name: &str, namespace: &str) -> bool {
+fn has_namespace(name: &str, namespace: &str) -> bool {
     name.strip_prefix(namespace)
         .is_some_and(|rest| rest.starts_with(NAMESPACE_SEPARATOR))
 }

@@ -1,6 +1,9 @@
 //! The properties of a message (`MessageDecoder` of RocketMQ 4.9.8), and the reserved names.
 //!
 //! They are a text, `name 0x01 value 0x02 name 0x01 value …`, which is read in place without building a map.
+//!
+//! A *half message* is a transactional message that is not committed yet. A *record* is a message as stored in the
+//! commit log.
 
 use std::borrow::Cow;
 
@@ -19,7 +22,7 @@ pub mod name {
     pub const KEYS: &str = "KEYS";
     /// The tag.
     pub const TAGS: &str = "TAGS";
-    /// `true` or `false`: answer after flush and replication.
+    /// `true` or `false`: whether the broker waits for flush and replication before it answers.
     pub const WAIT: &str = "WAIT";
     /// Delay level, from 1.
     pub const DELAY: &str = "DELAY";
@@ -59,7 +62,7 @@ pub mod name {
     pub const UNIQ_KEY: &str = "UNIQ_KEY";
     /// When consumption began, in ms; added by the consumer.
     pub const CONSUME_START_TIME: &str = "CONSUME_START_TIME";
-    /// Original queue offset of a half message that was put again.
+    /// The original queue offset of a half message that the broker has requeued.
     pub const TRAN_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
     /// Transaction checks so far.
     pub const TRANSACTION_CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
@@ -81,15 +84,15 @@ pub mod name {
     pub const CLUSTER: &str = "CLUSTER";
     /// `reply` marks a reply message.
     pub const MSG_TYPE: &str = "MSG_TYPE";
-    /// Names of light queues, joined by `,`.
+    /// Names of the light message queues (RocketMQ's LMQ) that also get the message, joined by `,`.
     pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
     /// Offsets in the light queues, joined by `,`.
     pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
     /// Transaction id as clients keep it; not in the reserved list.
     pub const TRANSACTION_ID: &str = "__transactionId__";
-    /// Delivery time of messages from the cloud product; not in the reserved list.
+    /// Delivery time as set by the clients of Alibaba Cloud's RocketMQ; not in the reserved list.
     pub const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
-    /// Why a consumer has failed on a message, in its retries and its dead letter. Only mini-MQ has it.
+    /// The consumer's error text, carried by a retry or dead letter. A mini-MQ extension.
     pub const LAST_ERROR: &str = "LAST_ERROR";
     /// Requests delivery after this number of seconds.
     pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
@@ -149,7 +152,7 @@ pub mod name {
     ];
 }
 
-/// Reads the value of [`name::PRIORITY`]. As in RocketMQ, anything but a number from 0 to `i32::MAX` is no priority.
+/// Parses the value of [`name::PRIORITY`]. As in RocketMQ, returns `None` unless it is a number from 0 to `i32::MAX`.
 #[must_use]
 pub fn priority_of(value: &str) -> Option<i32> {
     value.parse().ok().filter(|priority| *priority >= 0)
@@ -259,9 +262,8 @@ impl std::fmt::Debug for Properties<'_> {
 
 /// Result of [`Properties::soundness`].
 ///
-/// If the properties of a record were not completely written, the lengths are still consistent
-/// and the text contains zero bytes. But a producer may also write a zero byte into a value, so the caller must
-/// decide.
+/// A torn write can leave a record whose lengths are consistent, but whose properties contain zero bytes. A producer
+/// may also put a zero byte into a value, so the caller must decide whether the record is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Soundness {
     /// UTF-8 without zero bytes.
@@ -340,8 +342,7 @@ pub fn joined_len(first: &[u8], second: &[u8]) -> usize {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PropertiesBuf {
     text: String,
-    /// Whether the text ends with a separator.
-    separated: bool,
+    ends_with_separator: bool,
 }
 
 impl PropertiesBuf {
@@ -351,10 +352,10 @@ impl PropertiesBuf {
         Self::default()
     }
 
-    /// Appends a pair without checking it. If name or value contains a separator, other pairs are read from it, so
-    /// check users' properties with [`check_user_property`] first.
+    /// Appends a pair without validation. A separator byte in the name or value would inject further pairs, so validate
+    /// user input with [`check_user_property`] first.
     pub fn push(&mut self, name: &str, value: &str) -> &mut Self {
-        self.separate();
+        self.begin_pair();
         self.text.push_str(name);
         self.text.push(char::from(NAME_SEPARATOR));
         self.text.push_str(value);
@@ -364,9 +365,9 @@ impl PropertiesBuf {
     /// Appends a properties text, with one separator in between.
     pub fn push_text(&mut self, text: &str) -> &mut Self {
         if !text.is_empty() {
-            self.separate();
+            self.begin_pair();
             self.text.push_str(text);
-            self.separated = text.as_bytes().last() == Some(&PAIR_SEPARATOR);
+            self.ends_with_separator = text.as_bytes().last() == Some(&PAIR_SEPARATOR);
         }
         self
     }
@@ -385,17 +386,17 @@ impl PropertiesBuf {
         self
     }
 
-    fn separate(&mut self) {
-        if !self.text.is_empty() && !self.separated {
+    fn begin_pair(&mut self) {
+        if !self.text.is_empty() && !self.ends_with_separator {
             self.text.push(char::from(PAIR_SEPARATOR));
         }
-        self.separated = false;
+        self.ends_with_separator = false;
     }
 
     /// Removes everything but keeps the memory.
     pub fn clear(&mut self) {
         self.text.clear();
-        self.separated = false;
+        self.ends_with_separator = false;
     }
 
     /// The text so far.
@@ -404,7 +405,7 @@ impl PropertiesBuf {
         &self.text
     }
 
-    /// The text so far, to be read.
+    /// A read-only view of the properties added so far.
     #[must_use]
     pub fn properties(&self) -> Properties<'_> {
         Properties::new(&self.text)
@@ -457,8 +458,9 @@ pub fn check_user_property(name: &str, value: &str) -> Result<(), UserPropertyEr
             name: name.to_owned(),
         });
     }
-    let separator = |text: &str| memchr2(NAME_SEPARATOR, PAIR_SEPARATOR, text.as_bytes()).is_some();
-    if separator(name) || separator(value) {
+    let has_separator =
+        |text: &str| memchr2(NAME_SEPARATOR, PAIR_SEPARATOR, text.as_bytes()).is_some();
+    if has_separator(name) || has_separator(value) {
         return Err(UserPropertyError::Separator {
             name: name.to_owned(),
         });

@@ -63,7 +63,8 @@ impl TagExpression {
         self.tags.is_empty()
     }
 
-    /// Whether a message may match, judging by the tags code of its queue entry. Brokers use this test.
+    /// Whether a message may match, judging by `tags_code`, the hash of its tag that is stored in the consume queue.
+    /// Brokers use this test.
     #[must_use]
     pub fn may_match_code(&self, tags_code: i64) -> bool {
         // The hash is in the low 32 bits.
@@ -81,16 +82,17 @@ impl TagExpression {
 
 /// Removes duplicates, and keeps the order.
 fn distinct<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {
-    // The first items are searched linearly. Most expressions have no more, and need no hash set.
+    // The first items are searched linearly, and only the rest go into a hash set. Most expressions are short, and so
+    // allocate no set.
     const MAX_LINEAR_SEARCH: usize = 16;
     let mut unique = Vec::new();
-    let mut later = HashSet::new();
+    let mut overflow = HashSet::new();
     for item in items {
         let is_among_first = unique
             .iter()
             .take(MAX_LINEAR_SEARCH)
             .any(|known| *known == item);
-        if !is_among_first && (unique.len() < MAX_LINEAR_SEARCH || later.insert(item.clone())) {
+        if !is_among_first && (unique.len() < MAX_LINEAR_SEARCH || overflow.insert(item.clone())) {
             unique.push(item);
         }
     }

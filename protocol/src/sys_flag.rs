@@ -1,4 +1,5 @@
-//! The flag words of messages, pulls, topics and subscriptions (`MessageSysFlag` of RocketMQ 4.9.8).
+//! The bit flags of messages, pulls, topics and subscriptions (`MessageSysFlag` of RocketMQ 4.9.8). A *unit* is a
+//! deployment cell in RocketMQ's "unit mode".
 
 /// `sysFlag` of a message.
 pub mod message {
@@ -10,7 +11,7 @@ pub mod message {
     pub const TRANSACTION_MASK: i32 = 0xC;
     /// Not part of a transaction.
     pub const TRANSACTION_NONE: i32 = 0x0;
-    /// A half message.
+    /// A transactional message that is not yet committed (a "half message").
     pub const TRANSACTION_PREPARED: i32 = 0x4;
     /// A committed message.
     pub const TRANSACTION_COMMIT: i32 = 0x8;
@@ -65,7 +66,7 @@ pub mod pull {
     /// Sent by a lite-pull consumer. Has no effect on 4.x brokers.
     pub const LITE_PULL: i32 = 0x10;
 
-    /// Builds the word from its bits.
+    /// Combines the given options into a `sysFlag` value.
     #[must_use]
     pub fn build(
         commit_offset: bool,
@@ -102,7 +103,7 @@ pub mod topic {
     /// The topic is subscribed to by a unit.
     pub const UNIT_SUB: i32 = 0x2;
 
-    /// Builds the word from its bits.
+    /// Combines the given options into a `topicSysFlag` value.
     #[must_use]
     pub fn build(unit: bool, unit_sub: bool) -> i32 {
         let unit = if unit { UNIT } else { 0 };

@@ -1,5 +1,8 @@
 //! Timed (scheduled) messages as in RocketMQ 5.x: the properties that request a delivery time, and the handle with
 //! which a producer recalls (cancels) such a message.
+//!
+//! A `Wish` is the timer property with which a producer requests a delay or an absolute time. `MARKS` are the timer
+//! properties that the broker adds for its own bookkeeping.
 
 use std::fmt;
 use std::str::FromStr;
@@ -57,7 +60,8 @@ impl<'p> Wish<'p> {
         })
     }
 
-    /// When a message that arrives now is due, ms since 1970. `None`: the value is no number, or too large for a time.
+    /// The due time, in ms since 1970, of a message that arrives at `now_ms`. `None` if the value is not a number, or
+    /// the time overflows.
     #[must_use]
     pub fn due_ms(&self, now_ms: i64) -> Option<i64> {
         let number: i64 = std::str::from_utf8(self.value).ok()?.parse().ok()?;
@@ -69,7 +73,8 @@ impl<'p> Wish<'p> {
     }
 }
 
-/// As [`Properties::get`], but quicker for the properties that a broker has added, which are the last ones.
+/// Looks up a property like [`Properties::get`], but searches from the end, where a broker appends the properties that
+/// it adds.
 #[must_use]
 pub fn added<'p>(properties: Properties<'p>, name: &str) -> Option<&'p str> {
     let mut pairs = properties.as_bytes().rsplit(|byte| *byte == PAIR_SEPARATOR);
@@ -86,7 +91,8 @@ pub fn stored_due_ms(properties: Properties<'_>) -> Option<i64> {
     added(properties, name::TIMER_OUT_MS)?.parse().ok()
 }
 
-/// Names a timed message. Its text is URL-safe Base64 of `v1 TOPIC BROKER TIME ID`, where TIME is 1 ms after the due time.
+/// Identifies a timed message for a recall. It is encoded as URL-safe Base64 of `v1 TOPIC BROKER TIME ID`, where TIME
+/// is `due_ms + 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecallHandle<S = String> {
     /// The topic to which the message was sent.

@@ -1,6 +1,8 @@
 //! The id that the producer assigns to a message: property `UNIQ_KEY` (`MessageClientIDSetter` of RocketMQ 4.9.8).
 //!
-//! Servers treat the key as opaque. Tools read the time from it, to know where to search for the message.
+//! A key is the hex encoding of the producer's IP address, its process id, a salt, the milliseconds since the start of
+//! the month, and a counter. Servers treat the key as opaque. Tools read the time from it, to know where to search for
+//! the message.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::RwLock;
@@ -17,7 +19,7 @@ const TAIL_LEN: usize = 12;
 
 /// If the clock is set back to before the start of the month by no more than this, the time counts as the start of
 /// the month.
-const CLOCK_STEP_MS: i64 = 1_000_000;
+const MAX_BACKWARD_STEP_MS: i64 = 1_000_000;
 
 /// Creates unique keys. A process should have only one.
 #[derive(Debug)]
@@ -42,7 +44,7 @@ impl UniqueKeyGenerator {
     /// the time.
     #[must_use]
     pub fn new(ip: IpAddr, pid: u32, salt: u32, zone: TimeZone) -> Self {
-        // Only the low 16 bits are used. An empty month makes the first key compute the real one.
+        // Start with a month that has already ended, so that the first key computes the real one.
         let month = RwLock::new(Month {
             start: 0,
             end: i64::MIN,
@@ -69,7 +71,7 @@ impl UniqueKeyGenerator {
         // 0; after a larger one, the value wraps when it is cut to 32 bits.
         let since_month_start = match now.saturating_sub(self.month_start(now)) {
             since @ 0.. => since,
-            since if since > -CLOCK_STEP_MS => 0,
+            since if since > -MAX_BACKWARD_STEP_MS => 0,
             since => since,
         };
         let counter = self.counter.fetch_add(1, Ordering::Relaxed);
@@ -123,7 +125,7 @@ pub struct UniqueKey {
     pub ip: IpAddr,
     /// Low 16 bits of its process id.
     pub pid: u16,
-    /// A number that differs between processes; 0 from Go.
+    /// A number that differs between processes. RocketMQ's Go client writes 0.
     pub salt: u32,
     /// Milliseconds from the start of the month, in the producer's time zone.
     pub since_month_start_ms: u32,
@@ -162,7 +164,7 @@ impl UniqueKey {
     /// When the key was created, in ms since 1970. Assumes the month of `now`, or the previous month if that time
     /// would be in the future.
     ///
-    /// Keys that are older are not recognised as such.
+    /// A key does not contain its month, so the result is wrong for a key that is more than a month old.
     #[must_use]
     pub fn near_time(&self, now: i64, zone: &TimeZone) -> Option<i64> {
         let since = i64::from(self.since_month_start_ms);

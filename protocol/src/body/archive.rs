@@ -2,7 +2,8 @@
 //! outlive its local commit log.
 //!
 //! A *segment* is an archive object that holds messages of one topic. An *orphan* is an object that the broker does not
-//! use. A broker *adopts* an archive to become its owner, which may write to it.
+//! use and that may be removed. Only one broker, the *owner*, may write to an archive; another broker *adopts* the
+//! archive to become its owner.
 
 use super::body;
 
@@ -13,11 +14,11 @@ body! {
     pub struct ArchiveStatus: Standard, large {
         /// Bytes of the commit log that have expired, but are kept until they are archived.
         held_bytes: i64 = "heldBytes";
-        /// How long the log stays on the local disk (`fileReservedTime`).
+        /// How many hours the log stays on the local disk (`fileReservedTime`).
         local_hours: i64 = "localHours";
         /// The folder or bucket. `None`: the broker has no archive.
         location: Option<String> = "location";
-        /// Whether the broker only reads the archive, until an operator lets it adopt it.
+        /// Whether the broker may only read the archive, because it has not adopted it yet.
         is_read_only: bool = "readOnly";
         /// The topics that are archived or have their own retention time, sorted by name.
         topics: Vec<TopicRetention> = "topics";
@@ -39,9 +40,9 @@ body! {
         is_archived: bool = "archived";
         /// The total size of the topic's segments.
         bytes: i64 = "bytes";
-        /// The number of expired segments that can still be recovered.
+        /// The number of segments that have expired but are not deleted yet, and so can still be recovered.
         expired_segments: i64 = "expiredSegments";
-        /// The topic's retention time.
+        /// The topic's retention time, in hours.
         hours: i64 = "hours";
         /// The store time of the oldest message on the local disk.
         local_first_ms: Option<i64> = "localFirstMillis";
@@ -79,7 +80,8 @@ body! {
 }
 
 body! {
-    /// A segment that is missing or corrupt, or an unused object that must not be removed.
+    /// An object with a problem: a missing or corrupt segment (in `ArchiveCheck`), or an unused object that must not be
+    /// removed (in `ArchiveOrphans`).
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveFault: Standard {
@@ -95,15 +97,15 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveAdoption: Standard, large {
-        /// Later segments of the former owner, which the broker does not serve.
+        /// The number of later segments, written by the former owner, that the adopting broker does not serve.
         abandoned: i64 = "abandoned";
-        /// Segments that the broker did not know, and now serves.
+        /// The number of segments that the broker found in the archive, and now serves.
         added: i64 = "added";
-        /// Segments that the broker knew, and the archive no longer has.
+        /// The number of segments that the broker had listed, but that the archive no longer has.
         dropped: i64 = "dropped";
-        /// Messages that were given up.
+        /// The number of messages that were recorded as lost.
         lost_messages: i64 = "lostMessages";
-        /// Topics that have segments, but whose retention time (`reserve.time`) does not call for them.
+        /// Topics whose segments were not adopted, because their retention time (`reserve.time`) needs no archive.
         skipped_topics: Vec<String> = "skippedTopics";
     }
 }
@@ -117,7 +119,7 @@ body! {
         bytes: i64 = "bytes";
         /// How many orphans were found.
         count: i64 = "count";
-        /// Up to 10,000 other unused objects, which are never removed.
+        /// Up to 10,000 unused objects that do not count as orphans and are never removed, each with the reason.
         kept: Vec<ArchiveFault> = "kept";
         /// The first 10,000 orphans.
         objects: Vec<ArchiveObject> = "objects";
@@ -141,7 +143,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveRecovery: Standard {
-        /// How long the topic keeps its messages now.
+        /// The topic's current retention time, in hours.
         hours: i64 = "hours";
         /// The retention time that would recover all remaining expired messages. `None` if none remain.
         hours_for_all: Option<i64> = "hoursForAll";

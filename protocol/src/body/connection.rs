@@ -1,4 +1,7 @@
 //! JSON answers that list the producers and consumers connected to a broker.
+//!
+//! In `body!`, each field is followed by its JSON name, and `Fastjson` selects the JSON dialect of RocketMQ. Numbers in
+//! parentheses are request codes.
 
 use super::{
     ConsumeFromWhere, ConsumeType, Extended, MessageModel, SubscriptionData, body, body_methods,
@@ -37,7 +40,8 @@ impl ClientVersions {
         versions.insert(client_id.to_owned(), version.to_owned());
     }
 
-    /// The version of a client's library, or else the name of its version number.
+    /// The library version that the client has reported, or else the name of the RocketMQ release that its `version`
+    /// number denotes.
     pub fn of(&self, client: &Connection) -> String {
         let reported = self
             .client_versions
@@ -74,7 +78,7 @@ body! {
         consume_from_where: Option<ConsumeFromWhere> = "consumeFromWhere";
         /// Pull or push.
         consume_type: Option<ConsumeType> = "consumeType";
-        /// Shared or broadcast.
+        /// Clustering (the members share the messages) or broadcasting.
         message_model: Option<MessageModel> = "messageModel";
         /// Topic → subscription.
         subscription_table: BTreeMap<String, SubscriptionData> = "subscriptionTable";

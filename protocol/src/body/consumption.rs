@@ -1,4 +1,8 @@
-//! JSON answers with the progress of consumer groups, the offset ranges of queues, and broker statistics.
+//! JSON answers with the progress of consumer groups, the offset ranges of queues, and broker statistics. The types
+//! have RocketMQ's names, and numbers in parentheses are request codes.
+//!
+//! `body!` declares a struct with the JSON name of each field. It is written as `Standard` JSON or as `Fastjson`, the
+//! dialect of RocketMQ's Java library, in which a map key can be an object. `large` raises the size limit for reading.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
@@ -19,7 +23,7 @@ body! {
 body! {
     /// Answer to GET_CONSUME_STATS (208).
     pub struct ConsumeStats: Fastjson, large {
-        /// Messages a second.
+        /// Messages consumed per second.
         consume_tps: f64 = "consumeTps";
         /// Queue → offsets.
         offset_table: BTreeMap<MessageQueue, OffsetWrapper> = "offsetTable";
@@ -46,7 +50,7 @@ body! {
     /// [`ConsumeStats`] as brokers of RocketMQ 5.x send it. Tools of 4.x ignore the additional fields.
     #[doc(hidden)]
     pub struct ConsumeProgress: Fastjson, large {
-        /// Messages a second.
+        /// Messages consumed per second.
         consume_tps: f64 = "consumeTps";
         /// Queue → offsets.
         offset_table: BTreeMap<MessageQueue, QueueProgress> = "offsetTable";
@@ -60,7 +64,7 @@ body! {
         broker_addr: Option<String> = "brokerAddr";
         /// Each item maps one group to its progress, with one entry per topic.
         consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>> = "consumeStatsList";
-        /// Messages not consumed, all groups together.
+        /// The total lag of all groups, in messages.
         total_diff: i64 = "totalDiff";
     }
 }
@@ -116,7 +120,7 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct QueryConsumeTimeSpanBody: Fastjson, large {
-        /// One entry a queue.
+        /// One entry for each queue.
         consume_time_span_set: Vec<QueueTimeSpan> = "consumeTimeSpanSet";
     }
 }
@@ -158,7 +162,7 @@ body! {
 }
 
 body! {
-    /// Which groups have consumed a message. Declared in Java, unused on the wire.
+    /// Which groups have consumed a message. RocketMQ declares this body, but no request uses it.
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct ConsumeByWho: Fastjson {

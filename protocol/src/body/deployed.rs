@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use super::body;
 use crate::internal::sql::MismatchReport;
 
-/// The placeholder filter name of an attachment that has an expression instead of a module. No module can be deployed
-/// under this name, so a release without support for expressions sees a missing module, and holds back the group's
-/// messages.
+/// The placeholder filter name of an attachment that has an expression instead of a module.
+///
+/// No module can be deployed under this name. An older broker that does not know expressions therefore sees a missing
+/// module, and holds back the group's messages instead of delivering them unfiltered.
 const EXPRESSION_NAME: &str = "(expression)";
 /// The parameter that holds the expression text in such an attachment.
 const EXPRESSION_PARAMETER: &str = "where";
@@ -42,7 +43,8 @@ body! {
         attached_timestamp: i64 = "attachedTimestamp";
         /// Consumer group.
         group: String = "group";
-        /// SHA-256 of the module. If it is given, a broker with another module under this version refuses.
+        /// SHA-256 of the module, or empty. If set, a broker refuses the attachment if its module of this name and
+        /// version has a different hash.
         hash: String = "hash";
         /// Distinguishes this attachment from earlier ones. Assigned by the broker.
         id: i64 = "id";
@@ -60,11 +62,11 @@ body! {
 }
 
 impl FilterAttachment {
-    /// The error policies. Respectively, the message blocks its queue, is delivered, is skipped, or becomes a dead
-    /// letter of the group.
+    /// The policies for a message on which the filter fails: `fail` blocks its queue, `pass` delivers it, `drop` skips
+    /// it, and `dead-letter` makes it a dead letter of the group.
     pub const ON_ERROR: [&str; 4] = ["fail", "pass", "drop", "dead-letter"];
 
-    /// The newest version of a filter, without parameters and with the policy `fail`.
+    /// Creates an attachment of the newest version of the filter `name`, without parameters and with the policy `fail`.
     pub fn new(name: &str, group: &str, topic: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -74,7 +76,8 @@ impl FilterAttachment {
         }
     }
 
-    /// An expression over the JSON body and the properties, such as `$.total > 100`, with the policy `fail`. It needs no module.
+    /// Creates an attachment of an expression over the JSON body and the properties, such as `$.total > 100`, with the
+    /// policy `fail`.
     pub fn of_expression(expression: &str, group: &str, topic: &str) -> Self {
         Self {
             parameters: [(EXPRESSION_PARAMETER.to_owned(), expression.to_owned())].into(),
@@ -88,7 +91,7 @@ impl FilterAttachment {
         (self.name == EXPRESSION_NAME).then_some(expression)
     }
 
-    /// `NAME@VERSION`, or `where EXPRESSION` on one line.
+    /// Describes the filter on one line: `NAME@VERSION`, or `where EXPRESSION`.
     pub fn filter(&self) -> String {
         match self.expression() {
             Some(expression) => {
@@ -118,7 +121,8 @@ body! {
     pub struct AttachedFilter: Standard {
         /// The attachment.
         attachment: FilterAttachment = "attachment";
-        /// Whether a filter server of the broker has yet to compile the module.
+        /// Whether one of the broker's filter servers (the processes that run the modules) has yet to compile the
+        /// module.
         compiling: bool = "compiling";
         /// Messages that the filter dropped.
         dropped: i64 = "dropped";

@@ -1,5 +1,8 @@
 //! JSON answers to mini-MQ's diagnostic requests (codes 31000 to 31004): corrupt log ranges, inconsistent
-//! subscriptions, pending long polls, queue locks and scheduled messages.
+//! subscriptions, waiting long polls, queue locks and timed messages.
+//!
+//! `body!` declares a struct with the JSON name of each field. `Standard` selects standard JSON instead of Java's
+//! dialect, and `large` raises the size limit for parsing.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
@@ -67,7 +70,7 @@ body! {
     /// Answer to GET_HELD_PULLS (31002).
     #[derive(Eq)]
     pub struct HeldPullList: Standard, large {
-        /// One entry a queue.
+        /// One entry per queue.
         pulls: Vec<HeldPullBody> = "pulls";
     }
 }
@@ -88,7 +91,7 @@ body! {
         id: String = "id";
         /// Its keys, separated by spaces.
         keys: String = "keys";
-        /// The offset message id of the waiting record.
+        /// The id that encodes the broker's address and the record's commit log offset.
         offset_id: String = "offsetId";
         /// The queue to which it goes.
         queue_id: i32 = "queueId";
@@ -96,7 +99,7 @@ body! {
         recall_handle: Option<String> = "recallHandle";
         /// Its tag.
         tags: String = "tags";
-        /// Its offset among the broker's timed messages.
+        /// The message's offset in the broker's internal queue of timed messages.
         timer_offset: i64 = "timerOffset";
     }
 }
@@ -105,9 +108,9 @@ body! {
     /// Answer to GET_WAITING_MESSAGES (31004).
     #[derive(Eq)]
     pub struct WaitingMessageList: Standard, large {
-        /// The pagination cursor: the offset of the last timer scanned, if more messages may follow.
+        /// The pagination cursor: the `timer_offset` of the last message scanned, if more may follow.
         last_offset: Option<i64> = "lastOffset";
-        /// The due time of that timer.
+        /// The due time of the last message scanned.
         last_timestamp: Option<i64> = "lastTimestamp";
         /// The messages, in order of delivery.
         messages: Vec<WaitingMessage> = "messages";

@@ -1,4 +1,6 @@
-//! The settings that RocketMQ 5.x adds to topics and consumer groups.
+//! JSON bodies for the settings that RocketMQ 5.x adds to topics and consumer groups, and for the tables and requests
+//! that carry them. The macro `body!` declares each field as `name: Type = "jsonName"`; `Fastjson` selects the JSON
+//! dialect, and `large` the higher parser limits.
 //!
 //! Applications build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so adding fields to those
 //! types would break them. `Extended` pairs them with the extra settings instead. Every extra field is optional, and is
@@ -130,11 +132,11 @@ body! {
         attributes: Option<Attributes> = "attributes";
         /// Messages of one message group are delivered in order. Default: false.
         consume_message_orderly: Option<bool> = "consumeMessageOrderly";
-        /// Time for consuming a message. Default: 15.
+        /// Time limit for consuming a message, in minutes. Default: 15.
         consume_timeout_minute: Option<i32> = "consumeTimeoutMinute";
         /// The backoff between delivery attempts.
         group_retry_policy: Option<RetryPolicy> = "groupRetryPolicy";
-        /// Default: 0.
+        /// RocketMQ's system flags of the group. Default: 0.
         group_sys_flag: Option<i32> = "groupSysFlag";
         /// The subscriptions that an operator has declared.
         subscription_data_set: Option<Vec<DeclaredSubscription>> = "subscriptionDataSet";
@@ -150,7 +152,7 @@ body! {
         customized: Option<ListedPauses> = "customizedRetryPolicy";
         /// For the kind `EXPONENTIAL`.
         exponential: Option<GrowingPauses> = "exponentialRetryPolicy";
-        /// Default: `CUSTOMIZED`.
+        /// `CUSTOMIZED` (the default) or `EXPONENTIAL`.
         kind: Option<String> = "type";
     }
 }
@@ -174,7 +176,7 @@ body! {
         initial: Option<i64> = "initial";
         /// The maximum delay, ms. Default: 2 h.
         max: Option<i64> = "max";
-        /// Default: 2.
+        /// The factor by which the delay grows with each attempt. Default: 2.
         multiplier: Option<i64> = "multiplier";
     }
 }
@@ -190,7 +192,7 @@ body! {
         expression_type: Option<String> = "expressionType";
         /// The topic.
         topic: Option<String> = "topic";
-        /// Its version.
+        /// The subscription's version.
         version: Option<i64> = "version";
     }
 }

@@ -1,4 +1,5 @@
-//! HEART_BEAT (34) and the subscription data that other bodies carry too (`HeartbeatData` of RocketMQ 4.9.8).
+//! The JSON body of a client's `HEART_BEAT` request (code 34; `HeartbeatData` of RocketMQ 4.9.8), and the subscription
+//! types that other bodies use too. `Fastjson` selects the JSON dialect of the Java library that RocketMQ uses.
 
 use super::{body, wire_enum};
 
@@ -29,7 +30,7 @@ wire_enum! {
     pub enum ConsumeFromWhere {
         /// At the end.
         ConsumeFromLastOffset = "CONSUME_FROM_LAST_OFFSET",
-        /// Means the same as the previous value.
+        /// Read as [`ConsumeFromWhere::ConsumeFromLastOffset`].
         ConsumeFromLastOffsetAndFromMinWhenBootFirst = "CONSUME_FROM_LAST_OFFSET_AND_FROM_MIN_WHEN_BOOT_FIRST",
         /// Read as [`ConsumeFromWhere::ConsumeFromLastOffset`].
         ConsumeFromMinOffset = "CONSUME_FROM_MIN_OFFSET",
@@ -46,15 +47,16 @@ body! {
     /// A consumer's subscription to one topic.
     #[derive(Eq)]
     pub struct SubscriptionData: Fastjson {
-        /// `sub_string` is the class name of a filter at a filter server.
+        /// Whether a separate filter server does the filtering. `sub_string` is then the filter's class name.
         class_filter_mode: bool = "classFilterMode";
-        /// Java hash code of each tag. Recompute it from the tags rather than trust it.
+        /// The Java hash code of each tag, as computed by the client. A receiver should recompute them from the tags.
         code_set: Vec<i32> = "codeSet";
         /// `TAG` or `SQL92`.
         expression_type: String = "expressionType", default "TAG".to_owned();
-        /// `*`, `A || B`, an SQL92 text, or a class name.
+        /// The subscription expression: `*`, tags such as `A || B`, an SQL92 text, or a class name.
         sub_string: String = "subString";
-        /// Grows with each change; Java sends ms, Go ns.
+        /// A timestamp that orders the subscription's versions. The Java client sends milliseconds, the Go client
+        /// nanoseconds.
         sub_version: i64 = "subVersion";
         /// The tags of a tag expression.
         tags_set: Vec<String> = "tagsSet";
@@ -86,9 +88,9 @@ body! {
         group_name: String = "groupName";
         /// Shared or broadcast.
         message_model: Option<MessageModel> = "messageModel";
-        /// One entry a topic.
+        /// One subscription per topic.
         subscription_data_set: Vec<SubscriptionData> = "subscriptionDataSet";
-        /// The consumer belongs to a unit.
+        /// Whether the consumer runs in RocketMQ's unit mode, in which a deployment is partitioned into named units.
         unit_mode: bool = "unitMode";
     }
 }
@@ -98,7 +100,7 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct HeartbeatData: Fastjson {
-        /// `ip@instance[@unit]`.
+        /// The client's id, in the form `ip@instance[@unit]`.
         client_id: String = "clientID";
         /// Consumer groups.
         consumer_data_set: Vec<ConsumerData> = "consumerDataSet";

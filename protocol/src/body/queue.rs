@@ -1,4 +1,6 @@
-//! One queue of one topic at one broker, and the locks on queues (`LockBatchRequestBody` of RocketMQ 4.9.8).
+//! `MessageQueue`, which identifies a queue, and the bodies of the requests that lock queues (`LockBatchRequestBody` of
+//! RocketMQ 4.9.8). `body!` generates the JSON codec: `Fastjson` names the dialect, and the string after each field is
+//! its JSON key.
 
 use super::{BodyError, body};
 use crate::json::{MapKey, Value, WriteKey, Writer, object_key, write_object_key};
@@ -85,7 +87,7 @@ body! {
 pub type UnlockBatchBody = LockBatchBody;
 
 body! {
-    /// Answer to LOCK_BATCH_MQ: the locked queues. Always written, `[]` if there are none.
+    /// Answer to LOCK_BATCH_MQ: the locked queues. The list is written even if it is empty.
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct LockBatchResponseBody: Fastjson {

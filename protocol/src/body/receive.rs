@@ -1,5 +1,5 @@
 //! JSON bodies for receive mode (POP in RocketMQ 5.x), in which the broker hands out individual messages and the
-//! consumer acknowledges each by its receipt handle.
+//! consumer acknowledges each by its receipt handle. Numbers in parentheses are request codes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::{MessageModel, MessageQueue, body};
 
 body! {
-    /// Acknowledges messages of one queue that came in one answer.
+    /// Acknowledges several messages of one queue that were delivered in the same POP response.
     #[doc(hidden)]
     pub struct BatchAck: Fastjson {
         /// A bitmap in Base64, lowest bit first. Bit `i` stands for the offset `start_offset + i`.
@@ -20,11 +20,12 @@ body! {
         pop_time: i64 = "pt";
         /// Queue.
         queue_id: i32 = "q";
-        /// The retry marker, copied from the receipt handles.
+        /// `"0"` unless the messages came from a retry topic. Copied from the receipt handles.
         retry: String = "r", default "0".to_owned();
-        /// The revive queue id, copied from the receipt handles.
+        /// RocketMQ's id of the internal queue that tracks the delivery for redelivery ("revive"). Copied from the
+        /// receipt handles.
         revive_qid: i32 = "rq";
-        /// See `bits`.
+        /// The queue offset that bit 0 of `bits` stands for.
         start_offset: i64 = "so";
         /// Topic.
         topic: String = "t";
@@ -61,7 +62,7 @@ body! {
     /// Request `BATCH_ACK_MESSAGE` (200151).
     #[doc(hidden)]
     pub struct BatchAckRequest: Fastjson {
-        /// The items.
+        /// The acknowledgements.
         acks: Vec<BatchAck> = "acks";
         /// The broker that has handed out the messages.
         broker_name: String = "brokerName";
@@ -78,7 +79,7 @@ body! {
         consumer_group: String = "consumerGroup";
         /// Whether the members share the messages.
         message_model: Option<MessageModel> = "messageModel";
-        /// `AVG` or `AVG_BY_CIRCLE`.
+        /// How queues are allocated: `AVG` (contiguous ranges) or `AVG_BY_CIRCLE` (round-robin).
         strategy_name: String = "strategyName";
         /// Topic.
         topic: String = "topic";
@@ -113,7 +114,7 @@ body! {
         consumer_group: String = "consumerGroup";
         /// `PULL` or `POP`.
         mode: String = "mode";
-        /// The number of other members from whose queues a member also receives; 0 means all.
+        /// In POP mode, each member also receives from the queues of this many other members. 0 means all queues.
         pop_share_queue_num: i32 = "popShareQueueNum";
         /// Topic.
         topic: String = "topic";
@@ -121,7 +122,7 @@ body! {
 }
 
 body! {
-    /// A queue from which a group receives single messages.
+    /// A group's progress in one queue that it consumes in receive mode.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ReceivedQueue: Standard {

@@ -1,4 +1,9 @@
-//! REGISTER_BROKER (103): the plain and the compressed body (`RegisterBrokerBody` of RocketMQ 4.9.8).
+//! The body of `REGISTER_BROKER` (103), with which a broker announces its topics to a name server (`RegisterBrokerBody`
+//! of RocketMQ 4.9.8).
+//!
+//! The plain form is JSON. The compressed form is zlib over: a block with the data version, the number of topics, a
+//! block for each topic, and a block with the filter servers. A block is a big-endian 32-bit length and that many
+//! bytes.
 
 use super::{
     BodyError, DataVersion, Flavour, TopicConfig, TopicConfigWrapper, TopicFilterType, body,
@@ -22,8 +27,8 @@ body! {
 }
 
 impl RegisterBrokerBody {
-    /// Reads the body of a registration in the form that its header states: `compressed`, and `version` (below 37,
-    /// which is before 3.0.11, the body contains only the topic table). An empty body is an empty table.
+    /// Parses a registration. `compressed` and `version`, the sender's protocol version, come from the request. Below
+    /// version 37 (RocketMQ 3.0.11) the body is only the topic table. An empty body is an empty table.
     pub fn from_registration(
         body: &[u8],
         compressed: bool,
@@ -71,12 +76,12 @@ impl RegisterBrokerBody {
     fn from_inflated(plain: &[u8]) -> Result<Self, BodyError> {
         let mut reader = BlockReader { rest: plain };
         let data_version = DataVersion::from_json(reader.block("data version")?)?;
-        let topics = reader.number("topic count")?;
+        let topic_count = reader.number("topic count")?;
         let mut wrapper = TopicConfigWrapper {
             data_version,
             ..TopicConfigWrapper::default()
         };
-        for _ in 0..topics {
+        for _ in 0..topic_count {
             let topic = topic_from_text(reader.block("topic")?)?;
             wrapper
                 .topic_config_table

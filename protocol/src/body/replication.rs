@@ -1,5 +1,6 @@
 //! Replication state: the answers to GET_BROKER_HA_STATUS (`HARuntimeInfo` of RocketMQ 5.x) and to
-//! CONTROLLER_GET_SYNC_STATE_DATA (`BrokerReplicasInfo`).
+//! CONTROLLER_GET_SYNC_STATE_DATA (`BrokerReplicasInfo`). `body!` generates the JSON codec; the string after each field
+//! is its JSON key.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +82,7 @@ body! {
     /// A broker set, as the name servers know it.
     #[derive(Eq)]
     pub struct ReplicasInfo: Standard {
-        /// The in-sync set: brokers that have all acknowledged messages.
+        /// The in-sync replicas: the brokers that hold every acknowledged message.
         in_sync_replicas: Vec<ReplicaIdentity> = "inSyncReplicas";
         /// Where clients reach the master.
         master_address: Option<String> = "masterAddress";

@@ -1,4 +1,8 @@
 //! JSON bodies for resetting and querying the offsets of running consumers (`ResetOffsetBody` of RocketMQ 4.9.8).
+//! Numbers in parentheses are request codes.
+//!
+//! `body!` declares a struct with the JSON name of each field. `Fastjson` is the dialect of RocketMQ's Java library, in
+//! which a map key can be an object; `large` raises the size limit for reading.
 
 use super::{BodyError, Flavour, MessageQueue, body};
 use crate::json::{FromValue, ToJson, Value, Writer, encode};
@@ -6,8 +10,9 @@ use std::collections::BTreeMap;
 
 /// New offsets: request `RESET_CONSUMER_CLIENT_OFFSET` (220) and the answer to `INVOKE_BROKER_TO_RESET_OFFSET` (222).
 ///
-/// Written with queue objects as keys. C++ clients need [`ResetOffsetBody::to_json_for_cpp`]. Reading accepts both,
-/// and also the `[[queue, offset], …]` form of the Go client.
+/// The table is written as a map whose keys are queue objects. C++ clients need an array instead:
+/// [`ResetOffsetBody::to_json_for_cpp`]. Reading accepts both, and also the `[[queue, offset], …]` form of the Go
+/// client.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ResetOffsetBody {
     /// Queue → offset.
@@ -35,7 +40,7 @@ body! {
     /// Request `RESET_CONSUMER_CLIENT_OFFSET` (220) in the form for C++ clients.
     #[derive(Eq)]
     pub struct ResetOffsetBodyForC: Fastjson {
-        /// One entry a queue.
+        /// One entry for each queue.
         offset_table: Vec<MessageQueueForC> = "offsetTable";
     }
 }
@@ -81,7 +86,7 @@ impl FromValue for ResetOffsetBody {
     }
 }
 
-/// `{queue members, "offset": 5}` or `[queue, 5]`.
+/// Parses one entry of an array form: C++'s `MessageQueueForC` object, or Go's `[queue, offset]` pair.
 fn array_entry(entry: &Value<'_>) -> Result<Option<(MessageQueue, i64)>, BodyError> {
     if let Value::Array(pair) = entry {
         let [queue, offset] = pair.as_slice() else {
@@ -107,7 +112,8 @@ impl ToJson for ResetOffsetBody {
 }
 
 body! {
-    /// Answers 221 (client to broker) and 223 (broker to tool). Java writes both tables, the unused one as `{}`.
+    /// The current offsets of running consumers: a client's answer to the broker (221), and the broker's answer to an
+    /// admin tool (223). Each uses one table; Java writes the other as `{}`.
     #[derive(Eq)]
     pub struct GetConsumerStatusBody: Fastjson, large {
         /// Client id → queue → offset, in the answer to `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223).

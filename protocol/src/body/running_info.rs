@@ -1,4 +1,5 @@
-//! What a consumer reports about itself: answers 307 and 309 (`ConsumerRunningInfo` of RocketMQ 4.9.8).
+//! The bodies in which a consumer reports on itself: the answers to `GET_CONSUMER_RUNNING_INFO` (307) and
+//! `CONSUME_MESSAGE_DIRECTLY` (309), as in RocketMQ 4.9.8. Each field is followed by its JSON name.
 
 use super::{MessageQueue, SubscriptionData, body, wire_enum};
 use std::collections::BTreeMap;
@@ -9,13 +10,13 @@ body! {
     pub struct ProcessQueueInfo: Fastjson {
         /// Messages fetched and not yet consumed.
         cached_msg_count: i32 = "cachedMsgCount";
-        /// Largest offset of these.
+        /// Largest offset of the cached messages.
         cached_msg_max_offset: i64 = "cachedMsgMaxOffset";
-        /// Smallest offset of these.
+        /// Smallest offset of the cached messages.
         cached_msg_min_offset: i64 = "cachedMsgMinOffset";
-        /// Their size, MiB.
+        /// Size of the cached messages, MiB.
         cached_msg_size_in_mib: i32 = "cachedMsgSizeInMiB";
-        /// Offset to be stored.
+        /// The offset that the consumer would commit now.
         commit_offset: i64 = "commitOffset";
         /// Whether the queue has been assigned to another consumer. Java misspells the name; Go writes `dropped`.
         dropped: bool = "droped" | "dropped";
@@ -27,11 +28,12 @@ body! {
         last_pull_timestamp: i64 = "lastPullTimestamp";
         /// The queue is locked at the broker.
         locked: bool = "locked";
-        /// Messages being consumed in order.
+        /// Messages that an ordered consumer is processing. Despite the name, they are unrelated to transactional
+        /// messages.
         transaction_msg_count: i32 = "transactionMsgCount";
-        /// Largest offset of these.
+        /// Largest offset of the messages being processed.
         transaction_msg_max_offset: i64 = "transactionMsgMaxOffset";
-        /// Smallest offset of these.
+        /// Smallest offset of the messages being processed.
         transaction_msg_min_offset: i64 = "transactionMsgMinOffset";
         /// How often an unlock was postponed.
         try_unlock_times: i64 = "tryUnlockTimes";
@@ -39,7 +41,7 @@ body! {
 }
 
 body! {
-    /// Speed of a consumer on one topic: times in ms, rates a second.
+    /// A consumer's throughput and latency on one topic. Times are in ms.
     #[derive(Copy)]
     pub struct ConsumeStatus: Fastjson {
         /// Messages failed in the last hour.
@@ -66,7 +68,7 @@ body! {
         mq_table: BTreeMap<MessageQueue, ProcessQueueInfo> = "mqTable";
         /// Settings; the keys are [`ConsumerRunningInfo::CONSUME_TYPE`] and the like.
         properties: BTreeMap<String, String> = "properties";
-        /// Topic → speed.
+        /// Topic → throughput and latency.
         status_table: BTreeMap<String, ConsumeStatus> = "statusTable";
         /// The subscriptions.
         subscription_set: Vec<SubscriptionData> = "subscriptionSet";
@@ -93,7 +95,7 @@ impl ConsumerRunningInfo {
 }
 
 wire_enum! {
-    /// Result of a message that was consumed on request.
+    /// The result of consuming one message at an admin tool's request (`CONSUME_MESSAGE_DIRECTLY`).
     pub enum ConsumeMessageResult {
         /// Consumed.
         Success = "CR_SUCCESS",
@@ -116,7 +118,7 @@ body! {
     pub struct ConsumeMessageDirectlyResult: Fastjson {
         /// Whether the client commits offsets itself.
         auto_commit: bool = "autoCommit", default true;
-        /// The result; Go sends the ordinal.
+        /// The result. The Go client sends the variant's ordinal instead of its name.
         consume_result: Option<ConsumeMessageResult> = "consumeResult";
         /// Consumed by an ordered listener.
         order: bool = "order";

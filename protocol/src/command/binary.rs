@@ -42,17 +42,17 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
             Some(ByteStr::try_from(bytes).unwrap_or_else(|_| lossy(&head[remark.range()]).into()));
     }
 
-    let block = reader
+    let ext_range = reader
         .read_i32_prefixed("ext fields longer than the header")?
         .range();
-    if block.is_empty() {
+    if ext_range.is_empty() {
         return Ok(());
     }
-    let all_ascii = head[block.clone()].is_ascii();
+    let all_ascii = head[ext_range.clone()].is_ascii();
     let mut reader = Reader {
         head: &head,
-        at: block.start,
-        end: block.end,
+        at: ext_range.start,
+        end: ext_range.end,
     };
     let ext = &mut command.ext;
     ext.treat_empty_as_absent();
@@ -74,7 +74,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
         }
     }
     // The spans are ranges of `head`, so the fields must keep these bytes.
-    ext.attach(head);
+    ext.attach_head(head);
     Ok(())
 }
 
@@ -87,20 +87,20 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Reads a string with an i16 length prefix. `what` is the error text if it does not fit.
     fn read_i16_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
-        let word = self
+        let len = self
             .rest()
             .first_chunk::<2>()
-            .map(|word| i16::from_be_bytes(*word));
-        self.read_prefixed(2, word.map(i32::from), what)
+            .map(|len| i16::from_be_bytes(*len));
+        self.read_prefixed(2, len.map(i32::from), what)
     }
 
     /// Reads a string with an i32 length prefix. `what` is the error text if it does not fit.
     fn read_i32_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
-        let word = self
+        let len = self
             .rest()
             .first_chunk::<4>()
-            .map(|word| i32::from_be_bytes(*word));
-        self.read_prefixed(4, word, what)
+            .map(|len| i32::from_be_bytes(*len));
+        self.read_prefixed(4, len, what)
     }
 
     /// Skips the length prefix and returns the span of the `len` bytes after it. `len` is `None` if the prefix itself

@@ -5,8 +5,9 @@
 //! and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8, which is
 //! replaced.
 //!
-//! The ext fields are the header's request-specific key-value pairs. Text is returned as a `Span`: a range of the
-//! header bytes or, if the text had to be unescaped or repaired, of the command's arena (a side buffer).
+//! A *member* is a name-value pair of a JSON object. The *ext fields* are the request-specific pairs in the member
+//! `extFields`. Text is returned as a `Span`: a range of the *head* (the header's bytes) or, if the text had to be
+//! unescaped or repaired, of the command's *arena* (a side buffer).
 
 use std::ops::Range;
 
@@ -22,12 +23,13 @@ use crate::ext_fields::{ExtFields, Span};
 use crate::frame::FrameError;
 use crate::language::Language;
 
-/// The error is in [`Reader::failure`], which keeps this result small.
+/// The details of an error are stored in [`Reader::failure`] instead of the error value, to keep this type small.
 type Result<T> = std::result::Result<T, ParseFailed>;
 
 struct ParseFailed;
 
-/// How deep objects and arrays may be nested in an unknown member; in an ext field one level more.
+/// Maximum nesting of objects and arrays in the value of an unknown member. The value of an ext field may have one more
+/// level.
 const MAX_DEPTH: u32 = 32;
 
 /// Reads a header into an empty command.
@@ -46,13 +48,13 @@ fn read_header(
     let mut reader = Reader {
         text: &head,
         at: 0,
-        depth: 0,
+        skip_depth: 0,
         use_fast_path: use_fast_path && utf8_text.is_some(),
         utf8_text,
         ext: &mut command.ext,
         failure: (0, ""),
     };
-    if reader.header(&mut members).is_err() {
+    if reader.read_header_object(&mut members).is_err() {
         let (at, what) = reader.failure;
         return Err(FrameError::Json { at, what });
     }
@@ -72,7 +74,7 @@ fn read_header(
     command.version = members.version;
     command.opaque = members.opaque;
     command.flag = members.flag;
-    command.ext.attach(head);
+    command.ext.attach_head(head);
     Ok(())
 }
 
@@ -90,13 +92,13 @@ struct Members {
 impl Members {
     fn read(&mut self, reader: &mut Reader<'_, '_>, name: Span) -> Result<()> {
         match member_of(reader.bytes(name)) {
-            Member::Code => self.code = reader.int()?,
-            Member::Language => self.language = reader.language()?,
-            Member::Version => self.version = reader.int()?,
-            Member::Opaque => self.opaque = reader.int()?,
-            Member::Flag => self.flag = reader.int()?,
-            Member::Remark => self.remark = reader.value()?,
-            Member::ExtFields => reader.ext_fields()?,
+            Member::Code => self.code = reader.read_int()?,
+            Member::Language => self.language = reader.read_language()?,
+            Member::Version => self.version = reader.read_int()?,
+            Member::Opaque => self.opaque = reader.read_int()?,
+            Member::Flag => self.flag = reader.read_int()?,
+            Member::Remark => self.remark = reader.read_value()?,
+            Member::ExtFields => reader.read_ext_fields()?,
             Member::Other => reader.skip_value()?,
         }
         Ok(())
@@ -152,7 +154,7 @@ struct Reader<'h, 'c> {
     at: usize,
     /// How many enclosing values are being skipped or kept as raw JSON. Above 0, strings are neither unescaped nor
     /// checked for UTF-8.
-    depth: u32,
+    skip_depth: u32,
     /// Whether to read names and numbers in one step if they have the compact form that Java writes. The result is the
     /// same.
     use_fast_path: bool,
@@ -166,7 +168,7 @@ struct Reader<'h, 'c> {
 
 impl Reader<'_, '_> {
     /// Reads the whole header object into `members` and `self.ext`.
-    fn header(&mut self, members: &mut Members) -> Result<()> {
+    fn read_header_object(&mut self, members: &mut Members) -> Result<()> {
         self.skip_whitespace();
         self.expect(b'{', "no opening brace")?;
         while self.member(|reader, name| members.read(reader, name))? {
@@ -190,18 +192,18 @@ impl Reader<'_, '_> {
 
     /// Reads the value of `extFields`, an object or null. If the member is repeated, the last one counts: `reset`
     /// discards the earlier fields, and its argument records whether there is an object.
-    fn ext_fields(&mut self) -> Result<()> {
+    fn read_ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
             self.ext.reset(true);
             self.at += 1;
             loop {
-                self.fast_fields();
-                if !self.member(|reader, name| reader.ext_field(name))? {
+                self.read_compact_fields();
+                if !self.member(|reader, name| reader.read_ext_field(name))? {
                     return Ok(());
                 }
             }
         }
-        match self.value()? {
+        match self.read_value()? {
             None => self.ext.reset(false),
             Some(_) => return Err(self.fail("extFields is not an object")),
         }
@@ -210,7 +212,7 @@ impl Reader<'_, '_> {
 
     /// Fast path for fields of the form `"name":"value"`, without whitespace or escapes, separated by commas. Leaves
     /// other forms and the closing brace to [`member`](Self::member).
-    fn fast_fields(&mut self) {
+    fn read_compact_fields(&mut self) {
         let text = self.text;
         // The three bytes at `name.end` are `":"`, so the value starts at `name.end + 3`. It ends at `end`.
         while self.use_fast_path
@@ -229,8 +231,8 @@ impl Reader<'_, '_> {
     }
 
     /// Reads a field's value and stores the field. A field whose value is null is left out.
-    fn ext_field(&mut self, name: Span) -> Result<()> {
-        match self.value()? {
+    fn read_ext_field(&mut self, name: Span) -> Result<()> {
+        match self.read_value()? {
             Some(value) if !self.ext.push_spans(name, value) => {
                 Err(self.fail("too many ext fields"))
             }
@@ -240,9 +242,9 @@ impl Reader<'_, '_> {
 
     /// Reads the sender's language: an unquoted number from 0 to 255 is its code, and any other value is looked up as
     /// its name.
-    fn language(&mut self) -> Result<Language> {
+    fn read_language(&mut self) -> Result<Language> {
         let quoted = matches!(self.peek(), Some(b'"' | b'\''));
-        let Some(span) = self.value()? else {
+        let Some(span) = self.read_value()? else {
             return Ok(Language::UNKNOWN_NAME);
         };
         let text = self.bytes(span);
@@ -253,7 +255,7 @@ impl Reader<'_, '_> {
         })
     }
 
-    fn int(&mut self) -> Result<i32> {
+    fn read_int(&mut self) -> Result<i32> {
         if self.use_fast_path
             && let Some((number, len)) = fast_int(self.text, self.at)
         {
@@ -261,7 +263,7 @@ impl Reader<'_, '_> {
             return Ok(number);
         }
         let at = self.at;
-        match self.value()? {
+        match self.read_value()? {
             None => Ok(0),
             Some(span) => match parse_int(self.bytes(span)) {
                 Some(number) => Ok(number),
@@ -298,17 +300,18 @@ impl Reader<'_, '_> {
     /// Reads a member's name in any accepted form, and the colon after it.
     #[cold]
     fn slow_name(&mut self) -> Result<Span> {
-        let name = self.name()?;
+        let name = self.read_name()?;
         self.skip_whitespace();
         self.expect(b':', "no colon behind a name")?;
         Ok(name)
     }
 
-    /// Reads a member's name: quoted, unquoted, or (in values only, for fastjson's map keys) a number or an object.
-    fn name(&mut self) -> Result<Span> {
+    /// Reads a member's name, quoted or not. A number, object or array is accepted too, because fastjson writes map
+    /// keys that way in nested values.
+    fn read_name(&mut self) -> Result<Span> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.string(quote),
-            Some(b'{' | b'[') => self.nested(),
+            Some(b'{' | b'[') => self.skip_nested(),
             _ => {
                 let start = self.at;
                 let word = self.word();
@@ -320,11 +323,11 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Any value as text; `None` for null.
-    fn value(&mut self) -> Result<Option<Span>> {
+    /// Reads any value, and returns its text, or `None` for null.
+    fn read_value(&mut self) -> Result<Option<Span>> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.string(quote).map(Some),
-            Some(b'{' | b'[') => self.nested().map(Some),
+            Some(b'{' | b'[') => self.skip_nested().map(Some),
             _ => self.literal(),
         }
     }
@@ -342,29 +345,29 @@ impl Reader<'_, '_> {
     }
 
     /// Skips an object or array, and returns its raw text.
-    fn nested(&mut self) -> Result<Span> {
+    fn skip_nested(&mut self) -> Result<Span> {
         let start = self.at;
-        if self.depth > MAX_DEPTH {
+        if self.skip_depth > MAX_DEPTH {
             return Err(self.fail("nested too deeply"));
         }
-        self.depth += 1;
+        self.skip_depth += 1;
         if self.eat(b'{') {
-            while self.member(|reader, _| reader.value().map(drop))? {}
+            while self.member(|reader, _| reader.read_value().map(drop))? {}
         } else {
-            self.elements()?;
+            self.skip_array()?;
         }
-        self.depth -= 1;
+        self.skip_depth -= 1;
         Ok(self.ensure_utf8(start..self.at))
     }
 
-    fn elements(&mut self) -> Result<()> {
+    fn skip_array(&mut self) -> Result<()> {
         self.expect(b'[', "no opening bracket")?;
         loop {
             self.skip_whitespace_and_commas();
             if self.eat(b']') {
                 return Ok(());
             }
-            self.value()?;
+            self.read_value()?;
             self.skip_whitespace();
             if !matches!(self.peek(), Some(b',' | b']')) {
                 return Err(self.fail("neither comma nor closing bracket behind a value"));
@@ -385,9 +388,9 @@ impl Reader<'_, '_> {
         self.escaped_string(start, end, quote)
     }
 
-    /// A string whose first backslash is at `escape`.
+    /// Reads a string whose content begins at `start`, and whose first backslash is at `escape`.
     fn escaped_string(&mut self, start: usize, escape: usize, quote: u8) -> Result<Span> {
-        if self.depth > 0 {
+        if self.skip_depth > 0 {
             return self.skip_string(start, escape, quote);
         }
         let mut unescaper = Unescaper {
@@ -423,16 +426,16 @@ impl Reader<'_, '_> {
 
     /// Skips a value that is not needed.
     fn skip_value(&mut self) -> Result<()> {
-        self.depth += 1;
-        self.value()?;
-        self.depth -= 1;
+        self.skip_depth += 1;
+        self.read_value()?;
+        self.skip_depth -= 1;
         Ok(())
     }
 
     /// Returns the range itself, or a repaired copy if it is not UTF-8.
     #[inline]
     fn ensure_utf8(&mut self, range: Range<usize>) -> Span {
-        let needs_no_check = self.utf8_text.is_some() || self.depth > 0;
+        let needs_no_check = self.utf8_text.is_some() || self.skip_depth > 0;
         if needs_no_check || std::str::from_utf8(&self.text[range.clone()]).is_ok() {
             return Span::in_head(range);
         }

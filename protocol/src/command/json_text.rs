@@ -10,7 +10,7 @@ pub(super) fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0C)
 }
 
-/// Finds a member's name in the usual form at `at`: `"name":` without escapes and blanks.
+/// Matches `"name":` at `at`, without escapes or whitespace. Returns the range of the name, without its quotes.
 #[inline(always)]
 pub(super) fn fast_name(text: &[u8], at: usize) -> Option<Range<usize>> {
     let rest = text.get(at..)?;
@@ -27,7 +27,7 @@ pub(super) fn fast_name(text: &[u8], at: usize) -> Option<Range<usize>> {
     text.get(end..)?.starts_with(b"\":").then_some(at + 1..end)
 }
 
-/// Reads a number in the usual form: up to ten digits, then a comma or the closing brace. Returns it with its length.
+/// Matches up to ten digits at `at`, followed by a comma or closing brace. Returns (value, number of digits).
 #[inline]
 pub(super) fn fast_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
     let mut number = 0;
@@ -41,8 +41,7 @@ pub(super) fn fast_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
     None
 }
 
-/// The members after the ext fields, in the order and form in which Java and this crate write them, up to the end of
-/// the header.
+/// The header's JSON members after `extFields`: `,"flag":0,"language":"JAVA","opaque":1,"version":1}`.
 pub(super) struct HeaderTail<'h> {
     pub(super) flag: i32,
     pub(super) language: &'h [u8],
@@ -51,7 +50,8 @@ pub(super) struct HeaderTail<'h> {
 }
 
 impl<'h> HeaderTail<'h> {
-    /// `None` if `text` has another form, or a remark.
+    /// Parses the rest of a header. Returns `None` unless it has exactly these members in this order. Only
+    /// `serializeTypeCurrentRPC` may additionally precede `version`.
     #[inline]
     pub(super) fn read(text: &'h [u8]) -> Option<Self> {
         let int = |text: &'h [u8]| {
@@ -74,20 +74,20 @@ impl<'h> HeaderTail<'h> {
     }
 }
 
-/// Position of the quote, or of the first backslash before it.
+/// The position of the first `quote` or backslash at or after `start`.
 ///
 /// Tests eight bytes at a time, because for short strings that is faster than starting `memchr`, which is used for
 /// long ones.
 #[inline(always)]
 pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Option<usize> {
     const MEMCHR_THRESHOLD: usize = 64;
-    let quotes = ONES * u64::from(quote);
+    let quotes = ONE_IN_EACH_BYTE * u64::from(quote);
     let mut rest = text.get(start..)?;
     let mut at = start;
     while let Some((chunk, tail)) = rest.split_first_chunk::<8>() {
         let word = u64::from_le_bytes(*chunk);
         // XOR turns each byte that equals the searched byte into zero.
-        let found = zero_bytes(word ^ quotes) | zero_bytes(word ^ BACKSLASHES);
+        let found = mark_first_zero_byte(word ^ quotes) | mark_first_zero_byte(word ^ BACKSLASHES);
         if found != 0 {
             return Some(at + found.trailing_zeros() as usize / 8);
         }
@@ -100,13 +100,13 @@ pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Opti
     memchr2(quote, b'\\', rest).map(|len| at + len)
 }
 
-const ONES: u64 = 0x0101_0101_0101_0101;
-const BACKSLASHES: u64 = ONES * b'\\' as u64;
+const ONE_IN_EACH_BYTE: u64 = 0x0101_0101_0101_0101;
+const BACKSLASHES: u64 = ONE_IN_EACH_BYTE * b'\\' as u64;
 
 /// Sets the high bit of the lowest zero byte of `word`; returns 0 if no byte is zero. Bits of higher bytes may be
 /// wrong.
-fn zero_bytes(word: u64) -> u64 {
-    word.wrapping_sub(ONES) & !word & (ONES << 7)
+fn mark_first_zero_byte(word: u64) -> u64 {
+    word.wrapping_sub(ONE_IN_EACH_BYTE) & !word & (ONE_IN_EACH_BYTE << 7)
 }
 
 /// Whether `word` is a number: an optional `-`, digits, and an optional fraction and exponent.
@@ -132,7 +132,8 @@ pub(super) fn is_number(word: &[u8]) -> bool {
     digits(whole) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
 }
 
-/// Converts like fastjson: empty text is 0, booleans are 1 and 0, fractions are cut off.
+/// Parses an integer as leniently as fastjson, RocketMQ's JSON library: empty text is 0, booleans are 1 and 0, and
+/// fractions are truncated.
 pub(super) fn parse_int(text: &[u8]) -> Option<i32> {
     let text = std::str::from_utf8(text).ok()?;
     if let Ok(number) = text.parse() {
@@ -193,7 +194,7 @@ impl Unescaper<'_> {
                     out.push(control);
                     self.at = end + 6;
                 }
-                None => out.push(self.escape()?),
+                None => out.push(self.decode_escape()?),
             }
             end = match find_quote_or_escape(self.text, self.at, self.quote) {
                 Some(end) => end,
@@ -203,7 +204,7 @@ impl Unescaper<'_> {
     }
 
     /// Decodes the escape sequence that follows a backslash.
-    fn escape(&mut self) -> Result<char, &'static str> {
+    fn decode_escape(&mut self) -> Result<char, &'static str> {
         let Some(byte) = self.text.get(self.at).copied() else {
             return Err("string without end");
         };
@@ -217,19 +218,19 @@ impl Unescaper<'_> {
             b'v' => '\u{b}',
             b'"' | b'\\' | b'/' | b'\'' => char::from(byte),
             b'0'..=b'7' => char::from(byte - b'0'),
-            b'x' => char::from(self.hex(2)? as u8),
-            b'u' => self.unicode()?,
+            b'x' => char::from(self.read_hex(2)? as u8),
+            b'u' => self.decode_unicode_escape()?,
             _ => return Err("unknown escape"),
         })
     }
 
-    /// Reads one UTF-16 unit or a pair. Half of a pair becomes U+FFFD.
-    fn unicode(&mut self) -> Result<char, &'static str> {
-        let unit = self.hex(4)?;
+    /// Decodes a `\u` escape, or two that form a surrogate pair. A lone surrogate becomes U+FFFD.
+    fn decode_unicode_escape(&mut self) -> Result<char, &'static str> {
+        let unit = self.read_hex(4)?;
         if (0xD800..0xDC00).contains(&unit) && self.text[self.at..].starts_with(b"\\u") {
             let after_first_unit = self.at;
             self.at += 2;
-            let low = self.hex(4)?;
+            let low = self.read_hex(4)?;
             if (0xDC00..0xE000).contains(&low) {
                 let pair = 0x1_0000 + ((unit - 0xD800) << 10) + (low - 0xDC00);
                 return Ok(char::from_u32(pair).unwrap_or(char::REPLACEMENT_CHARACTER));
@@ -239,7 +240,7 @@ impl Unescaper<'_> {
         Ok(char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
-    fn hex(&mut self, digits: usize) -> Result<u32, &'static str> {
+    fn read_hex(&mut self, digits: usize) -> Result<u32, &'static str> {
         let mut number = 0;
         for _ in 0..digits {
             let digit = self
@@ -272,7 +273,7 @@ mod tests {
                     at: 1,
                     quote: b'"',
                 };
-                let long = long.escape().ok().filter(char::is_ascii);
+                let long = long.decode_escape().ok().filter(char::is_ascii);
                 assert_eq!(ascii_escape(text.as_bytes()), long, "{text}");
             }
         }

@@ -1,5 +1,9 @@
-//! [`Command`]: a request or an answer, and its encoders. `json` and `binary` read the two encodings of headers,
-//! `write` writes them. [`UsualSend`] is a fast path for reading sends.
+//! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. A frame consists of a length
+//! field, a *header word* (the header's encoding and length), the header, and the body. Its *head* is everything before
+//! the body. *Ext fields* are the header's request-specific key-value pairs.
+//!
+//! The modules `json` and `binary` read the two header encodings, and `write` writes them. [`UsualSend`] is a fast path
+//! for parsing the common form of a send request.
 //!
 //! A received command only refers to its frame. A command that the program creates owns its fields. Frequent answers
 //! are written without a command: [`encode_answer_head`] encodes a typed header directly into the output buffer.
@@ -78,7 +82,7 @@ pub struct Command {
     pub code: i32,
     /// Language of the sender.
     pub language: Language,
-    /// Version of the sender, a number of the module `version`.
+    /// The sender's RocketMQ version, as one of the ordinals in the module `version`.
     pub version: i32,
     /// Correlation id. The client chooses it, and the answer repeats it. 0 until the transport sets it.
     pub opaque: i32,
@@ -214,9 +218,9 @@ impl Command {
 
     /// Appends length field, header word and header. The length includes [`Command::body`], which is not appended.
     ///
-    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. In this case the fields
-    /// are left out and the remark says so; the code of an answer becomes 1. The sender must check the length of the
-    /// whole frame.
+    /// A header over 16 MiB, or a key over 32,767 bytes in a binary header, cannot be sent. In this case the fields are
+    /// left out and the remark says so; the code of an answer becomes 1 (`SYSTEM_ERROR`). The sender must check the
+    /// length of the whole frame.
     #[doc(hidden)]
     pub fn encode_head(&self, out: &mut BytesMut) {
         self.encode_head_for(out, self.body.len());

@@ -1,11 +1,12 @@
-//! [`UsualSend`]: a send request that is read straight from its frame, without a [`Command`].
+//! [`UsualSend`]: a fast parser for send requests in their most common ("usual") JSON layout. It reads straight from
+//! the frame, without building a [`Command`].
 //!
-//! This is a fast path for the form that the Java client and the client crate write. Every other frame, valid or not,
-//! is left to [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send
-//! that takes the general parser costs the broker about a quarter more processor time.
+//! The Java client and the client crate write this layout. Every other frame, valid or not, is left to the general
+//! parser, [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send that takes
+//! the general parser costs the broker about a quarter more processor time.
 //!
-//! That form is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. The ext fields of a send
-//! have one-letter names. `i` holds the message's properties, and is the only value that may contain escapes.
+//! The layout is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. The ext fields of a
+//! send have one-letter names. `i` holds the message's properties, and is the only value that may contain escapes.
 
 use std::ops::Range;
 
@@ -21,7 +22,7 @@ use crate::frame::PREFIX_LEN;
 use crate::header::{SendMessageRequest, parse_short_number};
 
 /// Bit mask of the fields `a` to `h`, which every send must have. Bit positions are indices into [`NAMES`].
-const REQUIRED: u32 = 0xFF << FIRST_LETTER;
+const REQUIRED_FIELDS_MASK: u32 = 0xFF << FIRST_LETTER_INDEX;
 
 /// The fields that a usual send may have, in the order in which they are signed.
 const NAMES: [&str; 17] = [
@@ -44,7 +45,7 @@ const NAMES: [&str; 17] = [
     "n",
 ];
 /// The index of `a`, the first one-letter name, in `NAMES`.
-const FIRST_LETTER: usize = 3;
+const FIRST_LETTER_INDEX: usize = 3;
 
 /// A `SEND_MESSAGE_V2` or `SEND_BATCH_MESSAGE` request with a JSON header in the usual form.
 #[derive(Debug)]
@@ -72,18 +73,19 @@ pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 #[derive(Debug, Default)]
 struct Fields {
     /// Holds the numeric and boolean fields. Its string fields are empty.
-    numbers: SendMessageRequest<'static>,
+    scalars: SendMessageRequest<'static>,
     arena: Arena,
     producer_group: Range<usize>,
     topic: Range<usize>,
     default_topic: Range<usize>,
     properties: Option<Range<usize>>,
-    bname: Option<Range<usize>>,
+    broker_name: Option<Range<usize>>,
     access_key: Option<Range<usize>>,
 }
 
 impl UsualSend {
-    /// Reads a frame that [`crate::frame::check`] has found complete. `None` if it is no send of the usual form.
+    /// Parses a frame that [`crate::frame::check`] has found complete. Returns `None` unless it is a send in the usual
+    /// layout.
     pub fn read(frame: &Bytes) -> Option<Self> {
         Self::read_with_texts(frame, &mut FieldTexts::default())
     }
@@ -92,11 +94,12 @@ impl UsualSend {
     #[doc(hidden)]
     pub fn read_with_texts<'f>(frame: &'f Bytes, texts: &mut FieldTexts<'f>) -> Option<Self> {
         // The frame's prefix ends with one byte for the header's encoding, and three bytes for the header's length.
-        let (&[.., serialize, a, b, c], rest) = frame.split_first_chunk::<PREFIX_LEN>()?;
-        let head = rest.get(..u32::from_be_bytes([0, a, b, c]) as usize)?;
+        let (&[.., encoding, len_high, len_middle, len_low], rest) =
+            frame.split_first_chunk::<PREFIX_LEN>()?;
+        let head = rest.get(..u32::from_be_bytes([0, len_high, len_middle, len_low]) as usize)?;
         let rest = head.strip_prefix(b"{\"code\":")?;
         let (code, len) = fast_int(rest, 0)?;
-        if serialize != SerializeType::Json.byte()
+        if encoding != SerializeType::Json.byte()
             || !matches!(code, SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
         {
             return None;
@@ -126,7 +129,7 @@ impl UsualSend {
     pub fn ext_fields<'s>(&'s self, texts: &FieldTexts<'s>) -> SmallVec<[(&'s str, &'s str); 20]> {
         let mut texts = texts.0;
         // `texts` lacks the field `i`, so add the unescaped properties.
-        texts[FIRST_LETTER + usize::from(b'i' - b'a')] = self.header().properties;
+        texts[FIRST_LETTER_INDEX + usize::from(b'i' - b'a')] = self.header().properties;
         let fields = NAMES.into_iter().zip(texts);
         fields
             .filter_map(|(name, text)| Some((name, text?)))
@@ -155,8 +158,8 @@ impl UsualSend {
             topic: text(&fields.topic).unwrap_or_default(),
             default_topic: text(&fields.default_topic).unwrap_or_default(),
             properties: fields.properties.as_ref().and_then(text),
-            bname: fields.bname.as_ref().and_then(text),
-            ..fields.numbers
+            bname: fields.broker_name.as_ref().and_then(text),
+            ..fields.scalars
         }
     }
 }
@@ -165,27 +168,28 @@ impl Fields {
     /// Reads fields of the form `"a":"value"` and the brace after them. Returns the number of bytes read.
     fn read<'f>(&mut self, text: &'f str, texts: &mut FieldTexts<'f>) -> Option<usize> {
         let bytes = text.as_bytes();
-        let (mut at, mut seen) = (0, 0);
+        let (mut at, mut seen_mask) = (0, 0);
         loop {
             // Read the name: one letter, or one of the three access control fields, for which `letter` is `None`.
             let (index, letter) = match *bytes.get(at..)? {
-                [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => {
-                    (FIRST_LETTER + usize::from(letter - b'a'), Some(letter))
-                }
+                [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => (
+                    FIRST_LETTER_INDEX + usize::from(letter - b'a'),
+                    Some(letter),
+                ),
                 [b'"', ref rest @ ..] => {
                     let is_next = |name: &&str| {
                         let after = rest.strip_prefix(name.as_bytes());
                         after.is_some_and(|after| after.starts_with(b"\":\""))
                     };
-                    (NAMES[..FIRST_LETTER].iter().position(is_next)?, None)
+                    (NAMES[..FIRST_LETTER_INDEX].iter().position(is_next)?, None)
                 }
                 _ => return None,
             };
             // Repeated fields are left to the general parser, which limits their number.
-            if seen & 1 << index != 0 {
+            if seen_mask & 1 << index != 0 {
                 return None;
             }
-            seen |= 1 << index;
+            seen_mask |= 1 << index;
             // Read the value. The 4 bytes are the quotes around the name, the colon and the value's opening quote.
             let start = at + NAMES.get(index)?.len() + 4;
             let end = find_quote_or_escape(bytes, start, b'"')?;
@@ -206,31 +210,34 @@ impl Fields {
             };
             match bytes.get(at)? {
                 b',' => at += 1,
-                b'}' if seen & REQUIRED == REQUIRED => return Some(at + 1),
+                b'}' if seen_mask & REQUIRED_FIELDS_MASK == REQUIRED_FIELDS_MASK => {
+                    return Some(at + 1);
+                }
                 _ => return None,
             }
         }
     }
 
-    /// Sets a field, by the names of [`SendMessageRequestV2`](crate::header::SendMessageRequestV2).
+    /// Sets the field that `letter` stands for in [`SendMessageRequestV2`](crate::header::SendMessageRequestV2).
+    /// Returns `None` if the value cannot be parsed.
     fn set(&mut self, letter: u8, value: &str) -> Option<()> {
         let long = || parse_short_number(value.as_bytes());
         let int = || i32::try_from(long()?).ok();
-        let numbers = &mut self.numbers;
+        let scalars = &mut self.scalars;
         match letter {
             b'a' => self.producer_group = self.store_text(value),
             b'b' => self.topic = self.store_text(value),
             b'c' => self.default_topic = self.store_text(value),
-            b'd' => numbers.default_topic_queue_nums = int()?,
-            b'e' => numbers.queue_id = int()?,
-            b'f' => numbers.sys_flag = int()?,
-            b'g' => numbers.born_timestamp = long()?,
-            b'h' => numbers.flag = int()?,
-            b'j' => numbers.reconsume_times = Some(int()?),
-            b'k' => numbers.unit_mode = crate::header::is_true(value.as_bytes()),
-            b'l' => numbers.max_reconsume_times = Some(int()?),
-            b'm' => numbers.batch = crate::header::is_true(value.as_bytes()),
-            b'n' => self.bname = Some(self.store_text(value)),
+            b'd' => scalars.default_topic_queue_nums = int()?,
+            b'e' => scalars.queue_id = int()?,
+            b'f' => scalars.sys_flag = int()?,
+            b'g' => scalars.born_timestamp = long()?,
+            b'h' => scalars.flag = int()?,
+            b'j' => scalars.reconsume_times = Some(int()?),
+            b'k' => scalars.unit_mode = crate::header::is_true(value.as_bytes()),
+            b'l' => scalars.max_reconsume_times = Some(int()?),
+            b'm' => scalars.batch = crate::header::is_true(value.as_bytes()),
+            b'n' => self.broker_name = Some(self.store_text(value)),
             _ => return None,
         }
         Some(())
@@ -242,8 +249,8 @@ impl Fields {
         arena.len() - value.len()..arena.len()
     }
 
-    /// Reads the one value that usually has escapes. It starts at `start`; `end` is its first backslash or its closing
-    /// quote. Returns the position after that quote.
+    /// Unescapes the properties (field `i`) into the arena. The value starts at `start`, and `end` is the position of
+    /// its first backslash or closing quote. Returns the position after the closing quote.
     fn read_properties(&mut self, text: &str, start: usize, end: usize) -> Option<usize> {
         let mut unescaper = Unescaper {
             text: text.as_bytes(),

@@ -49,7 +49,7 @@ pub(super) fn head_with_header<'h>(
             sink.close()
         }
     };
-    finish(out, start, head, fits);
+    fill_in_prefix(out, start, head, fits);
 }
 
 /// Appends a frame without its body, taking the ext fields from `ext`.
@@ -74,13 +74,13 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
             sink.close()
         }
     };
-    finish(out, start, head, fits);
+    fill_in_prefix(out, start, head, fits);
 }
 
 /// Fills in the prefix that was reserved at `start`: the frame's length, and the header word (the header's encoding and
 /// length). `fits` is false if a field was too long for its length prefix. In that case, or if the whole header is too
 /// long, the header is replaced by a small one that reports the error.
-fn finish(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
+fn fill_in_prefix(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     let header_len = out.len() - start - PREFIX_LEN;
     if !fits || header_len > MAX_HEADER_LEN {
         out.truncate(start);
@@ -148,7 +148,7 @@ struct JsonSink<'o> {
     out: &'o mut BytesMut,
     /// What the first field begins with.
     opening: &'static [u8],
-    /// Only compared with 0, to detect the first field. Later fields need not be counted.
+    /// Zero until the first field is written. Only that matters, so `begin_named` does not count later fields.
     field_count: usize,
 }
 

@@ -1,5 +1,8 @@
-//! Headers of administrative requests to a broker (`RequestCode` of RocketMQ 4.9.8), except access control. Codes
-//! that are missing here have no header fields.
+//! Headers of administrative requests to a broker (`RequestCode` of RocketMQ 4.9.8), except access control.
+//! Administrative requests that are not listed have no header fields.
+//!
+//! Each field is followed by its name on the wire, and by `or DEFAULT` if it has a default. Numbers in parentheses are
+//! request codes. "5.x" marks fields added by RocketMQ 5.
 
 use super::header;
 
@@ -10,25 +13,25 @@ header! {
         topic: &'a str = b"topic",
         /// Not used.
         default_topic: &'a str = b"defaultTopic",
-        /// Queues to read.
+        /// The number of readable queues.
         read_queue_nums: i32 = b"readQueueNums",
-        /// Queues to write.
+        /// The number of writable queues.
         write_queue_nums: i32 = b"writeQueueNums",
-        /// Bits 4 read, 2 write, 1 inherit.
+        /// Permission bits: 4 = read, 2 = write, 1 = may serve as a template for new topics.
         perm: i32 = b"perm",
         /// `SINGLE_TAG` or `MULTI_TAG`.
         topic_filter_type: &'a str = b"topicFilterType",
-        /// Bits 1 unit topic, 2 has unit subscriptions.
+        /// Flags of RocketMQ's unit mode (partitioned deployments): 1 = unit topic, 2 = has unit subscriptions.
         topic_sys_flag: Option<i32> = b"topicSysFlag",
         /// Ordered topic.
         order: bool = b"order" or false,
-        /// 5.x topic attributes, `+k=v,-k`.
+        /// Changes to the topic's attributes, joined by `,`: `+key=value` sets one, and `-key` removes one (5.x).
         attributes: Option<&'a str> = b"attributes",
     }
 
     /// Answer to `GET_BROKER_CONFIG` (26); the body is the settings.
     pub struct GetBrokerConfigResponse<'a> {
-        /// A DataVersion as JSON.
+        /// The version of the settings: RocketMQ's `DataVersion` as JSON.
         version: &'a str = b"version",
     }
 
@@ -66,7 +69,7 @@ header! {
         consumer_group: &'a str = b"consumerGroup",
         /// Only this topic.
         topic: Option<&'a str> = b"topic",
-        /// Only these, joined by `;` (5.x).
+        /// Only these topics, joined by `;` (5.x).
         topic_list: Option<&'a str> = b"topicList",
     }
 
@@ -76,13 +79,13 @@ header! {
         topic: &'a str = b"topic",
     }
 
-    /// Codes 222 (to the broker) and 220 (to clients).
+    /// Resets a group's offsets. Sent to the broker (222), and by the broker to the group's clients (220).
     pub struct ResetOffsetRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
         /// Consumer group.
         group: &'a str = b"group",
-        /// Time to go to, ms; −1: the end.
+        /// The time to reset to, in ms since 1970, or −1 for the end of the queues.
         timestamp: i64 = b"timestamp",
         /// Whether offsets may move forward.
         is_force: bool = b"isForce" or false,
@@ -92,13 +95,14 @@ header! {
         offset: Option<i64> = b"offset",
     }
 
-    /// Codes 223 (to the broker) and 221 (to clients).
+    /// Queries the offsets that a group's clients hold. Sent to the broker (223), and by the broker to the clients
+    /// (221).
     pub struct GetConsumerStatusRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
         /// Consumer group.
         group: &'a str = b"group",
-        /// A client id; empty or none: all.
+        /// Despite the name, the id of the one client to ask. If empty or absent, all clients are asked.
         client_addr: Option<&'a str> = b"clientAddr",
     }
 
@@ -142,7 +146,7 @@ header! {
         consumer_group: &'a str = b"consumerGroup",
         /// Client id.
         client_id: Option<&'a str> = b"clientId",
-        /// Offset id.
+        /// The message's offset id, which encodes its broker's address and its commit log offset.
         msg_id: Option<&'a str> = b"msgId",
         /// Set by the relaying broker.
         broker_name: Option<&'a str> = b"brokerName",
@@ -170,7 +174,7 @@ header! {
 
     /// Request `GET_BROKER_CONSUME_STATS` (317).
     pub struct GetConsumeStatsInBroker {
-        /// Whether only ordered consumption is meant.
+        /// Whether to report only ordered topics.
         is_order: bool = b"isOrder" or false,
     }
 
@@ -180,7 +184,7 @@ header! {
         topic: Option<&'a str> = b"topic",
         /// Queue.
         queue_id: i32 = b"queueId" or 0,
-        /// First entry.
+        /// The queue offset of the first entry to return.
         index: i64 = b"index" or 0,
         /// The number of entries to return.
         count: i32 = b"count" or 0,

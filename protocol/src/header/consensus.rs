@@ -1,6 +1,6 @@
 //! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set
-//! (a master and its slaves). Codes 1005 (`GetMetaDataResponseHeader`) and 1011 are from RocketMQ 5.x; only mini-MQ has
-//! the others.
+//! (a master and its slaves). An *epoch* is the numbered term of one master. Codes 1005 (`GetMetaDataResponseHeader`)
+//! and 1011 are from RocketMQ 5.x; only mini-MQ has the others.
 
 use std::borrow::Cow;
 
@@ -88,7 +88,8 @@ header! {
         force: bool = b"force" or false,
     }
 
-    /// Code 1011 (`CleanControllerBrokerDataRequestHeader` of RocketMQ 5.x), to the leader of the name servers.
+    /// Request 1011 (`CleanControllerBrokerDataRequestHeader` of RocketMQ 5.x): asks the leader of the name servers to
+    /// remove a broker from its set.
     pub struct RemoveMemberRequest<'a> {
         /// Name of the broker set.
         broker_name: &'a str = b"brokerName",
@@ -98,11 +99,12 @@ header! {
 
     /// Request `AGREE` (31023): a Raft message from one name server to another.
     pub struct AgreeRequest<'a> {
-        /// `hello`, `append`, `vote` or `snapshot`.
+        /// The message type: `hello` (a query for the receiver's identity and status), or Raft's `append`, `vote` or
+        /// `snapshot`.
         step: &'a str = b"step",
         /// Id of the receiving name server.
         to: &'a str = b"to",
-        /// Id of the receiver's store; absent in `hello`.
+        /// The id that the sender expects the receiver's Raft log to have; absent in `hello`.
         store: Option<&'a str> = b"store",
     }
 }

@@ -1,7 +1,8 @@
 //! The macros that declare typed headers: structs that are decoded from, and written to, the ext fields (key-value
 //! pairs) of a request or an answer.
 
-/// Declares headers: `field: Type = b"wireName"`. `or default` allows a field of a primitive type to be missing.
+/// Declares header structs and implements `Header` for them. Each field is written as `field: Type = b"wireName"`,
+/// optionally followed by `or VALUE`, the value to use if the field is missing.
 macro_rules! header {
     ($(
         $(#[$attribute:meta])*
@@ -23,7 +24,7 @@ macro_rules! header {
     )*};
 }
 
-/// The `Header` implementation of a struct with or without borrowed text.
+/// Implements `Header` from a decode and a write expression. The brackets hold the struct's lifetime, if it has one.
 macro_rules! header_impl {
     ([] $name:ident, decode: |$ext:ident| $decode:expr, write: |$header:ident, $sink:ident| $write:expr) => {
         impl<'a> $crate::header::Header<'a> for $name {
@@ -51,8 +52,12 @@ macro_rules! header_impl {
     };
 }
 
-/// The two halves of a header: an expression that reads its fields (with `?`), and one that writes them. First all
-/// values are collected and then parsed, so that only the last value of a repeated field must be valid.
+/// Generates the bodies of the `Header` methods.
+///
+/// - `@decode` builds the struct, and returns errors with `?`. It collects all raw values before it parses them, so
+///   only the last value of a repeated field must be valid.
+/// - `@absent` handles a missing field: it uses the `or` value, or else leaves the decision to the field's type.
+/// - `@write` writes all fields to the sink.
 macro_rules! header_fields {
     (@decode $ext:ident, $name:ident, $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)*) => {{
         $( let mut $field = None; )*
@@ -84,7 +89,8 @@ macro_rules! header_fields {
 macro_rules! field_name {
     ($key:literal) => {{
         use $crate::header::macros::{joined, key_text};
-        // Pre-encode the name: `","name":"` for JSON, and with a 16-bit length prefix for the binary header.
+        // Encode the name at compile time. The JSON form, `","name":"`, also closes the previous value and opens this
+        // one. The binary form has a 16-bit length prefix.
         const JSON: &[u8] = &joined::<{ $key.len() + 6 }>(&[b"\",\"", $key, b"\":\""]);
         const BINARY: &[u8] = &joined::<{ $key.len() + 2 }>(&[&[0, $key.len() as u8], $key]);
         const NAME: &$crate::header::FieldName =
@@ -95,7 +101,7 @@ macro_rules! field_name {
 
 pub(crate) use {field_name, header, header_fields, header_impl};
 
-/// Joins the parts, which have `N` bytes together. Field names are short ASCII texts without quotes.
+/// Concatenates `parts` at compile time. `N` must be their total length.
 pub(crate) const fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let (mut all, mut filled, mut part) = ([0; N], 0, 0);
     while part < parts.len() {
@@ -110,7 +116,7 @@ pub(crate) const fn joined<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     all
 }
 
-/// Field names are declared as bytes, for `match`. Returns the name as text.
+/// Converts a wire name to `&str`. Names are declared as byte strings so that they can be matched against raw keys.
 pub(crate) const fn key_text(key: &'static [u8]) -> &'static str {
     assert!(key.len() < 256 && key.is_ascii(), "wire names are short");
     match std::str::from_utf8(key) {

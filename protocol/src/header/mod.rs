@@ -1,9 +1,10 @@
-//! Typed headers: a struct for the ext fields of each code (`CommandCustomHeader` of RocketMQ 4.9.8). Each is
-//! declared once and works with JSON and binary headers, because both are read into [`ExtFields`].
+//! Typed headers of the remoting protocol (`CommandCustomHeader` of RocketMQ 4.9.8). A command (a request or an answer)
+//! carries its parameters as string key-value pairs, the "ext fields". Each request code has a struct for them. It
+//! works with both wire encodings, JSON and binary, because both are read into [`ExtFields`].
 //!
-//! A struct has the name of the Java class, without `Header`. Fields are required unless their type is `Option` or
-//! `or` declares a default. Texts borrow from the command. Unknown fields are ignored. Each file has one family of
-//! codes.
+//! The submodules declare these structs with the macro `header!`, one family of codes each. A struct has the name of
+//! the Java class, without `Header`. A field is required unless its type is `Option` or its declaration ends in
+//! `or DEFAULT`. Strings borrow from the command, and unknown fields are ignored.
 
 use std::borrow::Cow;
 
@@ -67,7 +68,7 @@ pub trait FieldSink {
     /// Adds a field.
     fn put(&mut self, key: &str, value: &str);
 
-    /// Adds a field with a declared name.
+    /// Adds a field whose name is known at compile time.
     fn put_named(&mut self, name: &FieldName, value: &str) {
         self.put(name.text, value);
     }
@@ -85,7 +86,7 @@ pub trait FieldSink {
     }
 }
 
-/// Why ext fields are not a valid header. The text is the remark for the answer (code 1).
+/// Why ext fields are not a valid header. The error text becomes the remark of a `SYSTEM_ERROR` answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// A required field is missing.
@@ -164,7 +165,7 @@ impl<'a> FieldValue<'a> for &'a str {
     }
 }
 
-/// A text that borrows from the command, or that was made for the answer.
+/// A string that is borrowed when decoded, but may be owned when the header is built for sending.
 impl<'a> FieldValue<'a> for Cow<'a, str> {
     fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError> {
         <&str>::read(field, raw).map(Cow::Borrowed)
@@ -175,7 +176,8 @@ impl<'a> FieldValue<'a> for Cow<'a, str> {
     }
 }
 
-/// Reads the most frequent form of numbers: up to 18 digits and nothing else.
+/// A fast path for the most common numbers: 1 to 18 digits, which cannot overflow, and no sign. Returns `None` for
+/// anything else.
 #[inline]
 pub(crate) fn parse_short_number(digits: &[u8]) -> Option<i64> {
     if digits.is_empty() || digits.len() > 18 {
@@ -217,7 +219,7 @@ integer_field! {
     i64, "a 64-bit number";
 }
 
-/// `true` in any letter case is true, and `1`, which the C++ client sends. Everything else is false.
+/// Whether the text is `true`, in any letter case, or `1`, which the C++ client sends.
 pub fn is_true(text: &[u8]) -> bool {
     text == b"1" || text.eq_ignore_ascii_case(b"true")
 }

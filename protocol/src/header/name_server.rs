@@ -1,11 +1,12 @@
-//! Headers for the name server: codes 100–106, 205, 216, 219, 224, 322, 327 (`RequestCode` of RocketMQ 4.9.8). Codes
-//! that are missing here have no header fields.
+//! The headers of requests to the name server and of their answers. Numbers in parentheses are request codes
+//! (`RequestCode` of RocketMQ 4.9.8); requests that are missing here have no header fields. The constants name
+//! mini-MQ's additional header fields (*ext fields*), and some keys of a broker's runtime stats.
 
 use super::header;
 
-/// An ext field of mini-MQ in registrations (103) and their answers. The broker asks, and the name server confirms,
-/// that it can handle a registration with only one topic as a change of that topic. Other name servers would take it
-/// for the complete list of the broker's topics.
+/// An ext field that negotiates incremental registrations (103). The broker sets it in a request, and the name server
+/// repeats it in the answer if it treats a registration with a single topic as a change of that topic. Other name
+/// servers would take that for the complete list of the broker's topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in registrations (103) of masters that the name servers elected: the epoch of the election. A name
@@ -19,8 +20,8 @@ pub const REPLACED_MASTER: &str = "replacedMaster";
 /// The key under which a mini-MQ server reports why it cannot do its job; absent if the server is healthy. It appears
 /// in a broker's runtime stats, and as an ext field in the answers to `GET_NAMESRV_CONFIG` and `GET_FILTER_STATS`.
 pub const TROUBLE: &str = "trouble";
-/// A key prefix in a broker's runtime stats, followed by a producer group. The value counts the open transactions for
-/// whose state no producer could be asked.
+/// A key prefix in a broker's runtime stats, followed by a producer group. The value counts the open transactions that
+/// the broker could not check, because no producer of the group could be asked.
 #[doc(hidden)]
 pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 
@@ -30,7 +31,7 @@ pub const MINIMQ_VERSION: &str = "minimqVersion";
 
 /// An ext field that asks to include broker sets (a master and its slaves) that are down. `GET_BROKER_CLUSTER_INFO`
 /// then also lists sets that recently lost their last address. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered
-/// topic also has the queues that the cluster's catalog assigns to such sets.
+/// topic also has the queues that the cluster-wide settings assign to such sets.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 
@@ -79,7 +80,7 @@ header! {
         ha_server_addr: &'a str = b"haServerAddr",
         /// 0: master.
         broker_id: i64 = b"brokerId",
-        /// Whether the body is the zlib form.
+        /// Whether the body is compressed with zlib.
         compressed: bool = b"compressed" or false,
         /// CRC-32 of the body as sent, top bit cleared; 0: not given.
         body_crc32: i32 = b"bodyCrc32" or 0,
@@ -109,7 +110,7 @@ header! {
     pub struct GetRouteInfoRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
-        /// Whether the client reads standard JSON in any case (4.9.4 and later).
+        /// Whether the client requires standard JSON instead of Fastjson's dialect (4.9.4 and later).
         accept_standard_json_only: Option<bool> = b"acceptStandardJsonOnly",
     }
 

@@ -1,4 +1,6 @@
-//! Headers of pulls and queue offsets: codes 11 (361), 12, 14, 15, 29–33 (`RequestCode` of RocketMQ 4.9.8).
+//! The request and response headers for pulling messages, looking up messages, and reading or committing queue offsets.
+//! Numbers in parentheses are request codes (`RequestCode` of RocketMQ 4.9.8). The byte string after each field is its
+//! name on the wire, and "5.x" marks fields added by RocketMQ 5.
 
 use super::header;
 
@@ -17,15 +19,15 @@ header! {
         max_msg_nums: i32 = b"maxMsgNums",
         /// The pull's flag bits (`sys_flag::pull`).
         sys_flag: i32 = b"sysFlag",
-        /// Committed for the group if the commit bit is set.
+        /// The consumer offset to commit for the group, if `sys_flag` has the commit bit.
         commit_offset: i64 = b"commitOffset",
         /// How long the broker may wait for messages (long poll).
         suspend_timeout_millis: i64 = b"suspendTimeoutMillis",
-        /// Expression, when the subscription bit is set.
+        /// The filter expression, if `sys_flag` has the subscription bit.
         subscription: Option<&'a str> = b"subscription",
         /// Version of the consumer's subscription.
         sub_version: i64 = b"subVersion",
-        /// `TAG` or `SQL92`; none is `TAG`.
+        /// `TAG` (the default) or `SQL92`.
         expression_type: Option<&'a str> = b"expressionType",
         /// The maximum number of bytes to return (5.x).
         max_msg_bytes: Option<i32> = b"maxMsgBytes",
@@ -35,7 +37,7 @@ header! {
 
     /// The answer to a pull, sent with `SUCCESS`, `PULL_NOT_FOUND`, `PULL_RETRY_IMMEDIATELY` and `PULL_OFFSET_MOVED`.
     pub struct PullMessageResponse {
-        /// Broker to pull from next: 0 the master.
+        /// The id of the broker to pull from next; 0 is the master.
         suggest_which_broker_id: i64 = b"suggestWhichBrokerId",
         /// Offset to pull next.
         next_begin_offset: i64 = b"nextBeginOffset",
@@ -57,7 +59,7 @@ header! {
         begin_timestamp: i64 = b"beginTimestamp",
         /// The latest store time, ms.
         end_timestamp: i64 = b"endTimestamp",
-        /// Whether `key` is a unique key. Then the broker's own limit replaces `max_num`.
+        /// Whether `key` is a message's unique id. Then the broker's own limit replaces `max_num`.
         unique_key_query: Option<bool> = b"_UNIQUE_KEY_QUERY",
     }
 
@@ -65,7 +67,7 @@ header! {
     pub struct QueryMessageResponse {
         /// Store time of the last message indexed.
         index_last_update_timestamp: i64 = b"indexLastUpdateTimestamp",
-        /// Its commit-log offset.
+        /// Commit-log offset of the last message indexed.
         index_last_update_phyoffset: i64 = b"indexLastUpdatePhyoffset",
     }
 
@@ -167,7 +169,7 @@ header! {
 
     /// Answer to `GET_EARLIEST_MSG_STORETIME` (32).
     pub struct GetEarliestMsgStoretimeResponse {
-        /// Store time of the first message, ms; −1: none.
+        /// Store time of the queue's first message in ms, or −1 if it has none.
         timestamp: i64 = b"timestamp",
     }
 

@@ -13,9 +13,11 @@ pub const POLLING_TIMEOUT: i32 = 210;
 pub const MOST_RECEIVED: i32 = 32;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
-/// An ext field in mini-MQ's answers: the number of receipt handles that belong to an earlier delivery, or to none.
+/// An extension field in mini-MQ's answers: how many of the request's receipt handles were stale, because they refer to
+/// an earlier delivery of their message or to no delivery at all.
 pub const STALE: &str = "stale";
-/// An ext field of mini-MQ in a receive: the broker checks the request and stores where a new group begins, but hands out no message.
+/// An extension field of `POP_MESSAGE`, mini-MQ only: the broker validates the request and stores the start offsets of
+/// a new group, but delivers no message.
 #[doc(hidden)]
 pub const BEGIN_ONLY: &str = "beginOnly";
 
@@ -52,13 +54,15 @@ header! {
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
     }
 
-    /// The answer to codes 200050 and 200053.
+    /// The answer to `POP_MESSAGE` and `CHANGE_MESSAGE_INVISIBLETIME`. Clients copy its first three fields into their
+    /// receipt handles.
     pub struct PopMessageResponse<'a> {
-        /// For the receipt handles. mini-MQ gives the time of the delivery, also after a renewal.
+        /// The time of the delivery, ms. mini-MQ keeps it unchanged when the invisibility is extended.
         pop_time: i64 = b"popTime",
-        /// For the receipt handles. It counts from `pop_time`.
+        /// How long the messages stay hidden, in ms from `pop_time`.
         invisible_time: i64 = b"invisibleTime",
-        /// For the receipt handles. mini-MQ gives a checksum of group and topic.
+        /// In RocketMQ, the id of the internal queue that tracks redeliveries. mini-MQ sends a checksum of group and
+        /// topic instead.
         revive_qid: i32 = b"reviveQid",
         /// The number of messages still waiting for delivery.
         rest_num: i64 = b"restNum" or 0,
@@ -82,11 +86,11 @@ header! {
         extra_info: &'a str = b"extraInfo",
     }
 
-    /// Request `CHANGE_MESSAGE_INVISIBLETIME` (200053), beside the fields of [`AckMessageRequest`].
+    /// Request `CHANGE_MESSAGE_INVISIBLETIME` (200053). It also carries the fields of [`AckMessageRequest`].
     pub struct ChangeInvisibleTimeRequest<'a> {
         /// When the message becomes visible again, ms from now.
         invisible_time: i64 = b"invisibleTime",
-        /// This delivery does not count as an attempt.
+        /// If true, this delivery does not count towards the message's retry limit.
         suspend: bool = b"suspend" or false,
         /// mini-MQ only, for a failed message. `retry` dead-letters the message at once if this was its last attempt; a
         /// negative `invisible_time` then selects the backoff of the group's retry policy. `reject` always dead-letters
@@ -100,11 +104,11 @@ header! {
 /// Identifies one delivery of a message. Clients build it from the fields of `PopMessageResponse`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceiptHandle<'a> {
-    /// As in the answer.
+    /// The time of the delivery, ms.
     pub pop_time: i64,
-    /// As in the answer.
+    /// How long the message stays hidden, in ms from `pop_time`.
     pub invisible_time: i64,
-    /// As in the answer.
+    /// A copy of `PopMessageResponse::revive_qid`.
     pub revive_qid: i32,
     /// The broker's name.
     pub broker_name: &'a str,

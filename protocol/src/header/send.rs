@@ -1,5 +1,6 @@
-//! Headers of the requests that send messages, return them for a retry, and list or recall timed messages
-//! (`RequestCode` of RocketMQ 4.9.8).
+//! Headers of the requests that send messages, return them for a retry, and list or recall timed messages (those
+//! scheduled for later delivery). Numbers in parentheses are request codes. On the wire, a header is a set of key-value
+//! pairs, the "ext fields".
 
 use super::{EncodedFields, FieldSink, Header, HeaderError, header, header_fields};
 use crate::code::request;
@@ -27,15 +28,15 @@ header! {
         born_timestamp: i64 = b"bornTimestamp",
         /// The application's flag.
         flag: i32 = b"flag",
-        /// Properties text.
+        /// The message's properties, encoded as one string.
         properties: Option<&'a str> = b"properties",
-        /// Times consumed before; none is 0.
+        /// How often the message has been redelivered. Absent means 0.
         reconsume_times: Option<i32> = b"reconsumeTimes",
-        /// Unit mode.
+        /// RocketMQ's `unitMode` client setting, for deployments that are split into isolated units.
         unit_mode: bool = b"unitMode" or false,
-        /// Overrides the group's limit on `%RETRY%` topics.
+        /// Overrides the consumer group's retry limit, for a message sent to a `%RETRY%` topic.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
-        /// Whether the body is a batch. This field decides, not the code.
+        /// Whether the body is a batch. The broker goes by this field, not by the request code.
         batch: bool = b"batch" or false,
         /// Broker name.
         bname: Option<&'a str> = b"bname",
@@ -44,9 +45,10 @@ header! {
     /// Describes the stored message. Sent with `SUCCESS`, `FLUSH_DISK_TIMEOUT`, `SLAVE_NOT_AVAILABLE` and
     /// `FLUSH_SLAVE_TIMEOUT`. Refusals have [`SendMessageRefusal`].
     pub struct SendMessageResponse<'a> {
-        /// Offset message id. For a batch, the ids are joined by `,`.
+        /// The offset message id, which encodes the broker's address and the commit log offset. For a batch, the ids
+        /// are joined by `,`.
         msg_id: &'a str = b"msgId",
-        /// Queue the broker chose or was told.
+        /// The queue to which the message was sent.
         queue_id: i32 = b"queueId",
         /// Offset in that queue; for a batch, that of the first message.
         queue_offset: i64 = b"queueOffset",
@@ -58,11 +60,12 @@ header! {
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
-    /// [`SendMessageResponse`] as brokers with timers write it.
+    /// The variant of [`SendMessageResponse`] that brokers with support for timed messages write. It has
+    /// `recall_handle` in place of `transaction_id`.
     pub struct SendMessageAnswer<'a> {
         /// Offset message id. For a batch, the ids are joined by `,`.
         msg_id: &'a str = b"msgId",
-        /// Queue the broker chose or was told.
+        /// The queue to which the message was sent.
         queue_id: i32 = b"queueId",
         /// Offset in that queue, or in the internal queue in which the message awaits delivery.
         queue_offset: i64 = b"queueOffset",
@@ -90,11 +93,11 @@ header! {
         msg_id: &'a str = b"msgId",
     }
 
-    /// Request `GET_WAITING_MESSAGES` (31004).
+    /// Request `GET_WAITING_MESSAGES` (31004), which lists the messages of a topic that await their delivery time.
     pub struct GetWaitingMessagesRequest<'a> {
         /// Topic to which the messages were sent.
         topic: &'a str = b"topic",
-        /// Only those with this key or unique key.
+        /// Lists only the messages with this key or unique key.
         key: Option<&'a str> = b"key",
         /// The maximum number of messages to return.
         max_num: i32 = b"maxNum",
@@ -125,9 +128,9 @@ header! {
         origin_msg_id: Option<&'a str> = b"originMsgId",
         /// Topic it was sent to.
         origin_topic: Option<&'a str> = b"originTopic",
-        /// Unit mode.
+        /// RocketMQ's `unitMode` client setting, for deployments that are split into isolated units.
         unit_mode: bool = b"unitMode" or false,
-        /// Overrides the group's limit for versions from V3_4_9 on.
+        /// Overrides the group's retry limit, if the client's version is V3_4_9 or later.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
         /// Broker name.
         bname: Option<&'a str> = b"bname",
@@ -169,12 +172,12 @@ pub fn with_error(properties: PropertiesBuf, text: &str) -> PropertiesBuf {
 }
 
 impl<'a> SendMessageRequest<'a> {
-    /// Reads the names of one letter (codes 310, 320, 325).
+    /// Decodes a header with one-letter field names (codes 310, 320, 325).
     pub fn decode_v2(ext: &'a ExtFields) -> Result<Self, HeaderError> {
         SendMessageRequestV2::decode(ext).map(|header| header.0)
     }
 
-    /// Reads the names that `code` uses.
+    /// Decodes a header with long or one-letter field names, depending on the request code.
     pub fn decode_for(code: i32, ext: &'a ExtFields) -> Result<Self, HeaderError> {
         match code {
             request::SEND_MESSAGE_V2
@@ -242,17 +245,17 @@ fn write_trailing_fields(request: &SendMessageRequest<'_>, sink: &mut impl Field
 /// The fields that all sends to a queue have in common, encoded once.
 #[derive(Clone, Debug)]
 pub struct SendMessageTemplate {
-    before: EncodedFields,
-    after: EncodedFields,
+    leading: EncodedFields,
+    trailing: EncodedFields,
 }
 
 impl SendMessageTemplate {
     /// Encodes all fields of `request` except time, flag and properties.
     pub fn new(request: &SendMessageRequest<'_>) -> Self {
-        let (mut before, mut after) = (EncodedFields::default(), EncodedFields::default());
-        write_leading_fields(request, &mut before);
-        write_trailing_fields(request, &mut after);
-        Self { before, after }
+        let (mut leading, mut trailing) = (EncodedFields::default(), EncodedFields::default());
+        write_leading_fields(request, &mut leading);
+        write_trailing_fields(request, &mut trailing);
+        Self { leading, trailing }
     }
 }
 
@@ -265,20 +268,20 @@ pub struct SendMessageFilled<'a> {
     pub born_timestamp: i64,
     /// The application's flag.
     pub flag: i32,
-    /// Properties text.
+    /// The message's properties, encoded as one string.
     pub properties: &'a str,
 }
 
 impl<'a> Header<'a> for SendMessageFilled<'a> {
-    /// Only for writing: the fields of the template are already encoded.
+    /// Always fails: this header can only be written.
     fn decode(_: &'a ExtFields) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field: "template" })
     }
 
     fn write(&self, sink: &mut impl FieldSink) {
-        sink.put_encoded(&self.template.before);
+        sink.put_encoded(&self.template.leading);
         header_fields!(@write self, sink, born_timestamp = b"g", flag = b"h", properties = b"i",);
-        sink.put_encoded(&self.template.after);
+        sink.put_encoded(&self.template.trailing);
     }
 }
 

@@ -35,7 +35,7 @@ pub const SEND_BYTES: Attribute = Attribute::number("send.bytes", 1..=i64::MAX, 
 /// The quota of a group's or an account's consumers.
 pub const CONSUME_RATE: Attribute =
     Attribute::number("consume.rate", 1..=i64::MAX, "messages per second");
-/// The share of a group's requests that get the highest priorities first.
+/// In a priority topic: the percentage of a group's POP requests that get the highest priorities first.
 pub const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
 
 const TOPIC_ATTRIBUTES: &[Attribute] = &[
@@ -53,7 +53,7 @@ const TOPIC_ATTRIBUTES: &[Attribute] = &[
             "UNSPECIFIED",
         ],
     ),
-    // In RocketMQ it chooses the layout of the queue files. Our store has one layout.
+    // In RocketMQ this attribute chooses the layout of the queue files. It is accepted but has no effect here.
     Attribute::one_of("queue.type", &["SimpleCQ", "BatchCQ"]).fixed(),
     RESERVE_TIME,
     SEND_BYTES,
@@ -244,8 +244,8 @@ impl Owner {
     }
 
     /// Drops from `changes` the removals of attributes that are already absent. RocketMQ's tools send the same request
-    /// to every broker set. If the sets share their settings through a catalog, the first request removes the
-    /// attribute, and the others must still succeed.
+    /// to every master. If the masters share their settings cluster-wide, the first request removes the attribute for
+    /// all, and the later requests must still succeed.
     pub fn without_redundant_removals(
         self,
         changes: Option<&Attributes>,

@@ -18,8 +18,8 @@ pub const DUPLICATE: &str = "duplicate";
 /// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. Present if any message is a
 /// duplicate.
 pub const PLACEMENTS: &str = "placements";
-/// A key prefix in a broker's runtime stats, followed by a topic whose window the broker cannot cover in full. The
-/// value is the number of seconds that are covered.
+/// The prefix of a key in a broker's runtime stats; the topic's name follows. The key exists if the broker remembers
+/// the topic's messages for less than the configured window, and its value is the number of seconds covered.
 pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
 /// A longer key is left out of a placement, so that the answer to a batch stays small.
@@ -114,8 +114,9 @@ impl<'a> Header<'a> for SendAnswer<'a> {
     }
 }
 
-/// The broker set that gets every attempt to send the message with this id. With rendezvous hashing, a set that is added or
-/// removed moves only its own share of the ids.
+/// Chooses the broker name to which a message with this deduplication id is always sent, so that a repeat reaches the
+/// broker that has the first copy. With rendezvous hashing, adding or removing a broker moves only its own share of the
+/// ids.
 pub fn home_set<'n>(id: &str, broker_names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {
     let hash = |text: &str| u64::from(java_string_hash(text).cast_unsigned());
     let id_bits = hash(id) << 32;

@@ -1,5 +1,9 @@
 //! Header fields and bodies that clients and servers exchange with a gateway: the part of a proxy that relays
-//! RocketMQ's remoting protocol. An *inner address* is the real address of a server behind the gateway.
+//! RocketMQ's remoting protocol. An *inner address* is the real address of a server behind the gateway. A broker *set*
+//! is a master and its slaves.
+//!
+//! With `SELECT_SERVER`, a client tells the gateway to which server to relay its connection. With `INTRODUCE_CLIENT`,
+//! the gateway tells a server which client is behind a connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,8 +15,8 @@ use crate::body::body;
 /// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in the answer.
 pub const KNOWS_GATEWAYS_FIELD: &str = "knowsGateways";
 
-/// In a name server's answer: the client has dialled a gateway, and reaches every server through it by `SELECT_SERVER`. The value lists
-/// the inner name servers, separated by `;`.
+/// Added by a gateway to a name server's answer, so that the client knows that it has to reach every server through
+/// that gateway. The value lists the inner addresses of the name servers, separated by `;`.
 pub const GATEWAY_FIELD: &str = "gateway";
 
 /// In `SELECT_SERVER`: the inner address of a broker, filter server or name server.
@@ -31,8 +35,9 @@ pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
 /// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
-/// Without this field, a name server or filter server that has no access control may be relying on a firewall, and must
-/// not admit the clients of a gateway.
+///
+/// A name server or filter server without access control may be relying on a firewall, which a gateway bypasses. So it
+/// serves a gateway's clients only if this field shows that the broker is open to everybody too.
 pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
 /// The configuration key for the address that a broker set advertises, and the registration field that carries it.

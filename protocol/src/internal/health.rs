@@ -1,6 +1,9 @@
 //! The health problems that a server reports about itself, and the description of its deployment. A broker puts them in
 //! its runtime table (the key-value answer to `GET_BROKER_RUNTIME_INFO`); other servers put them in header fields of an
 //! answer.
+//!
+//! A *node* is an all-in-one `minimq` process with a broker and other servers. A *broker set* is a master and its
+//! slaves; a node's *peers* are the nodes of its set. In `body!`, each field is followed by its JSON name.
 
 use std::collections::HashSet;
 
@@ -9,10 +12,10 @@ use crate::header::TROUBLE;
 
 /// The field of an answer, or the key in a broker's runtime table, that has a [`ProblemList`].
 pub const PROBLEMS: &str = "problems";
-/// The runtime table key that marks a master which acknowledges sends without a slave. The role does not reveal this:
-/// an elected master shows `SYNC_MASTER` even then.
+/// The runtime table key that marks a master which acknowledges sends even without a slave. Tools cannot infer that
+/// from `brokerRole`, which is `SYNC_MASTER` for an elected master in either case.
 pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
-/// The key in the runtime table of a node that has no peers.
+/// The runtime table key that marks a node without peers.
 pub const IS_LONE_NODE: &str = "isLoneNode";
 /// The runtime table key with the typical duration of a broker's recent fsyncs, in microseconds.
 pub const SYNC_MICROS: &str = "syncMicros";
@@ -41,7 +44,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct PeerAddresses: Standard {
-        /// The address of the node's broker, unless the broker advertises another host.
+        /// The address of the node's broker, as derived from `--peers`. The broker may advertise another host.
         broker: String = "broker";
         /// The node as written in `--peers`.
         name: String = "name";
@@ -86,15 +89,15 @@ wire_enum! {
         Server = "server",
         /// Accounts, users and permissions.
         Access = "access",
-        /// The archive.
+        /// The long-term message storage in an object store or folder.
         Archive = "archive",
-        /// The cluster's catalog.
+        /// The cluster-wide metadata at the name servers.
         Catalog = "catalog",
         /// Free disk space.
         Disk = "disk",
         /// The elections of masters.
         Elections = "elections",
-        /// Deployed filters.
+        /// Server-side message filters that an operator has deployed.
         Filters = "filters",
         /// The offsets of groups.
         Offsets = "offsets",
@@ -108,7 +111,7 @@ wire_enum! {
         Retention = "retention",
         /// Accepting messages from producers.
         Sends = "sends",
-        /// The log and its journal.
+        /// The commit log, including the broker's metadata records.
         Store = "store",
         /// Timed and delayed messages.
         Timers = "timers",
@@ -153,7 +156,7 @@ body! {
 }
 
 impl ProblemList {
-    /// Adds the result of a check, which is `None` if it has found nothing.
+    /// Adds a problem if `reason` is `Some`, so that the result of a check can be passed directly.
     pub fn add(&mut self, impact: Impact, kind: ProblemKind, reason: Option<impl Into<String>>) {
         self.extend(reason.map(|reason| Problem::new(impact, kind, reason)));
     }
@@ -172,7 +175,8 @@ impl ProblemList {
             .all(|problem| problem.impact != Impact::NotReady)
     }
 
-    /// Encodes the problems as fields for tools. Earlier releases read only [`TROUBLE`], which has the worst failure.
+    /// Encodes the problems as (key, value) fields. The full list goes into `PROBLEMS`. The reason of the worst failure
+    /// also goes into [`TROUBLE`], the only field that older tools read.
     pub fn to_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(worst) = self.failures().next() {
@@ -187,7 +191,7 @@ impl ProblemList {
         fields
     }
 
-    /// Reads the fields of a server of any release.
+    /// The inverse of `to_fields`. `field` looks up a value by key. Falls back to `TROUBLE` for older servers.
     pub fn from_fields<'f>(field: impl Fn(&str) -> Option<&'f str>) -> Self {
         let listed = field(PROBLEMS).and_then(|json| Self::from_json(json.as_bytes()).ok());
         listed.unwrap_or_else(|| Self::from_reason(field(TROUBLE)))

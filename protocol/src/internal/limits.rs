@@ -4,10 +4,11 @@ use super::attributes::{DEDUP_WINDOW, SEND_BYTES, SEND_RATE};
 use crate::body::{FullGroup, FullTopic, RetryPolicy};
 use crate::{name, perm};
 
-/// The maximum number of queues of one topic at one broker set. Many requests iterate over all of them.
+/// The maximum number of queues of one topic at one broker. It is limited because many requests iterate over all of
+/// them.
 pub const MAX_QUEUES: i32 = 16_384;
-/// The maximum size of a group's settings as JSON. Without this limit, a request with a list of groups could store a
-/// group that is too large to be read back from the broker's journal.
+/// The maximum size of a group's settings as JSON. A request with a list of groups may be very large. Without this
+/// limit it could store a single group that the broker cannot read back from its metadata log.
 const MAX_GROUP_LEN: usize = 32 * 1024;
 
 /// Why a setting is refused.
@@ -74,7 +75,8 @@ fn check_queues(key: &'static str, count: i32) -> Result<(), SettingError> {
     }
 }
 
-/// Validates a topic from a create or update request, in which attribute keys start with `+` or `-`.
+/// Validates a topic from a create or update request. Its attributes are edits: `+key` sets one, and `-key` removes
+/// one.
 pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
     check_queues("readQueueNums", topic.read_queue_nums)?;
     check_queues("writeQueueNums", topic.write_queue_nums)?;

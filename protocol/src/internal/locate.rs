@@ -1,5 +1,8 @@
 //! The JSON request and answer of LOCATE_MESSAGES, with which a tool finds the messages that have a key at one broker,
 //! and learns what each consumer group has done with them.
+//!
+//! In `body!`, each field is followed by its JSON name. When a group fails to consume a message, the broker stores
+//! a *copy* of that *original* message, as a retry or a dead letter.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +12,8 @@ use crate::properties::name as property;
 use crate::{MessageView, name};
 
 body! {
-    /// Body of LOCATE_MESSAGES (31009). The request's field `topic` narrows the search to the messages that were sent to one topic.
+    /// Body of the request LOCATE_MESSAGES (code 31009). The optional header field `topic` limits the search to one
+    /// topic.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct LocateQuery: Standard {
@@ -31,7 +35,7 @@ wire_enum! {
         /// In a queue of its topic.
         #[default]
         Queued = "queued",
-        /// Waiting for its time or its delay level.
+        /// A delayed or scheduled message that is not due yet.
         Timer = "timer",
         /// In an open transaction.
         Transaction = "transaction",
@@ -56,7 +60,7 @@ wire_enum! {
         Consumed = "consumed",
         /// The group's subscription or filter leaves the message out.
         FilteredOut = "filtered-out",
-        /// The group is past the message, but its subscription or the verdict of its filter is not known.
+        /// The group's offset is past the message, but it is unknown whether the message was consumed or filtered out.
         Passed = "passed",
         /// An attempt has failed, and another one follows.
         Retrying = "retrying",
@@ -66,7 +70,7 @@ wire_enum! {
         DeadLetter = "dead-letter",
         /// The dead letter was discarded.
         Discarded = "discarded",
-        /// The members keep their own offsets.
+        /// The group consumes in broadcast mode. Its members keep their own offsets, so the broker cannot tell.
         Broadcast = "broadcast",
         /// A state that only a newer broker knows.
         #[default]
@@ -79,11 +83,13 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GroupState: Standard {
-        /// The attached filter that blocks the queue at or before the message. The tool fills this in, since brokers keep no verdicts.
+        /// The name of a server-side filter that holds up the group at or before this message. The tool fills this in,
+        /// since brokers do not store the results of filters.
         blocking_filter: Option<String> = "blockingFilter";
         /// The group.
         group: String = "group";
-        /// Whether a server-side filter is attached to the group. `state` does not take its verdict into account.
+        /// Whether a server-side filter is attached to the group. `state` does not reflect whether that filter drops
+        /// the message.
         has_filter: bool = "hasFilter";
         /// Whether the group has a member.
         is_online: bool = "isOnline";
@@ -118,7 +124,7 @@ impl Location {
         self.record = STANDARD.encode(record.into_raw());
     }
 
-    /// Decodes the record, and frees its text. `None` if it is malformed.
+    /// Decodes the `record` field and leaves it empty. Returns `None` if it is malformed.
     pub fn take_record(&mut self) -> Option<MessageView> {
         let bytes = STANDARD.decode(std::mem::take(&mut self.record)).ok()?;
         MessageView::parse(bytes.into()).ok()
@@ -126,7 +132,8 @@ impl Location {
 }
 
 body! {
-    /// What a retry or dead letter says about its original, which may be at another broker set.
+    /// A failed delivery, as shown by a retry or dead letter at this broker. The original message may be stored at
+    /// another broker.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct FailedDelivery: Standard {
@@ -144,7 +151,7 @@ body! {
 /// A key that is the same for a message of this topic, its retries and its dead letters.
 #[must_use]
 pub fn original_message_key(topic: &str, record: &MessageView) -> String {
-    // An orderly Java consumer names the topic of its retries without the namespace.
+    // Strip the namespace, because an orderly Java consumer omits it when it records the original topic in a retry.
     let topic = name::without_any_namespace(topic);
     // Prefer the id that the producer assigned. Without one, use the id that the broker gave the original, which its
     // copies carry as a property.

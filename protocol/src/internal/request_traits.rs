@@ -1,5 +1,7 @@
 //! Properties of request codes that determine how brokers, gateways (proxies that relay this protocol) and admin tools
 //! treat a request. Each code lists its traits where it is declared, in [`crate::code::request`].
+//!
+//! "Trait" means such a property here, not a Rust trait. A broker set is a master and its slaves.
 
 use crate::code::{request, traits_of};
 use crate::{Command, SerializeType};
@@ -9,7 +11,7 @@ use crate::{Command, SerializeType};
 pub enum Trait {
     /// The request modifies state, so a tool's dry run does not send it.
     Changes,
-    /// With `plain_acl.yml`, a broker accepts the request only from an admin account.
+    /// With RocketMQ's ACL 1.0 (`plain_acl.yml`), a broker accepts the request only from an admin account.
     Admin,
     /// A broker writes a line into the audit log.
     Audited,
@@ -20,14 +22,14 @@ pub enum Trait {
     ServedEarly,
     /// Like `ServedEarly`, but only for requests from a member of the same broker set.
     ServedEarlyToSet,
-    /// A proxy makes the request on behalf of gRPC SDK clients. An SDK's signature does not cover the request's
-    /// content, so it is accepted only for these codes.
+    /// A proxy may make the request on behalf of a gRPC client, and pass on that client's signature. Such a signature
+    /// does not cover the request's content, so brokers accept it only for these codes.
     ForSdks,
-    /// A slave forwards the request to its master without parsing it. Sends are forwarded too, after their quotas are
-    /// checked.
+    /// A slave that forwards requests to its master passes this one on without parsing it. Sends lack this trait
+    /// because they are forwarded separately, after their quotas are checked.
     Forwarded,
-    /// The request removes messages. A send that overtook it could be dropped as the duplicate of a message that then
-    /// disappears.
+    /// The request removes messages, so later sends must not be processed before it. Otherwise deduplication could drop
+    /// such a send as the duplicate of a message that this request then removes.
     RemovesMessages,
     /// Only servers send the request, so a gateway never relays it.
     ServersOnly,
@@ -43,7 +45,7 @@ pub enum Trait {
     LongPoll,
 }
 
-// A `const fn` can use no iterator.
+// These functions loop over slice patterns, because a `const fn` cannot use iterators.
 impl Trait {
     /// Whether requests with this code have the trait.
     pub const fn applies_to(self, code: i32) -> bool {

@@ -23,7 +23,7 @@ pub trait ToJson {
     /// Writes the value.
     fn write(&self, writer: &mut Writer);
 
-    /// Whether the value is left out.
+    /// Whether the value is null, so that an object omits the member.
     fn is_null(&self) -> bool {
         false
     }
@@ -376,7 +376,7 @@ impl ToJson for Value<'_> {
     }
 }
 
-/// A key of a parsed object that is written again.
+/// Wraps the key of a parsed object, so that it can be written back.
 struct Key<'v, 'a>(&'v Value<'a>);
 
 impl WriteKey for Key<'_, '_> {

@@ -9,8 +9,8 @@ use super::reference;
 use super::value::Value;
 use std::borrow::Cow;
 
-/// Limits of a text. Each node takes 32 bytes of memory while a body is read, and up to 200 bytes in the resulting
-/// struct.
+/// Limits on the JSON text that is parsed. Each node (a key or a value) takes 32 bytes of memory in the parsed tree,
+/// and up to 200 bytes in the struct that is decoded from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Nesting of arrays and objects.
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The error if `expected` is missing here or the text ends.
-    fn missing(&self, expected: &'static str) -> JsonError {
+    fn expected_error(&self, expected: &'static str) -> JsonError {
         self.error(if self.at < self.bytes.len() {
             Problem::Expected(expected)
         } else {
@@ -100,14 +100,14 @@ impl<'a> Reader<'a> {
     }
 
     /// If `byte` is next, moves past it.
-    fn take(&mut self, byte: u8) -> bool {
+    fn consume(&mut self, byte: u8) -> bool {
         let taken = self.peek() == Some(byte);
         self.at += usize::from(taken);
         taken
     }
 
     /// The text from `start` to the present position. Both are at ASCII characters, so the range is always valid.
-    fn since(&self, start: usize) -> &'a str {
+    fn text_since(&self, start: usize) -> &'a str {
         self.text.get(start..self.at).unwrap_or_default()
     }
 
@@ -158,8 +158,8 @@ impl<'a> Reader<'a> {
             Some(b'[') => self.nested(Self::array),
             Some(quote @ (b'"' | b'\'')) => Ok(Value::Text(self.string(quote)?)),
             Some(b'-' | b'.' | b'0'..=b'9') => self.number(),
-            Some(byte) if starts_name(byte) => self.word(),
-            _ => Err(self.missing("a value")),
+            Some(byte) if starts_name(byte) => self.keyword(),
+            _ => Err(self.expected_error("a value")),
         }
     }
 
@@ -183,13 +183,13 @@ impl<'a> Reader<'a> {
         let mut items = Vec::new();
         loop {
             self.skip_commas()?;
-            if self.take(b']') {
+            if self.consume(b']') {
                 return Ok(Value::Array(items));
             }
             items.push(self.value()?);
             self.skip_whitespace()?;
             if !matches!(self.peek(), Some(b',' | b']')) {
-                return Err(self.missing("',' or ']'"));
+                return Err(self.expected_error("',' or ']'"));
             }
         }
     }
@@ -199,19 +199,19 @@ impl<'a> Reader<'a> {
         let mut members = Vec::new();
         loop {
             self.skip_commas()?;
-            if self.take(b'}') {
+            if self.consume(b'}') {
                 return Ok(self.object_or_reference(members));
             }
             let key = self.key()?;
             self.skip_whitespace()?;
-            if !self.take(b':') {
-                return Err(self.missing("':'"));
+            if !self.consume(b':') {
+                return Err(self.expected_error("':'"));
             }
             let value = self.value()?;
             members.push((key, value));
             self.skip_whitespace()?;
             if !matches!(self.peek(), Some(b',' | b'}')) {
-                return Err(self.missing("',' or '}'"));
+                return Err(self.expected_error("',' or '}'"));
             }
         }
     }
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
 
     fn skip_commas(&mut self) -> Result<(), JsonError> {
         self.skip_whitespace()?;
-        while self.take(b',') {
+        while self.consume(b',') {
             self.skip_whitespace()?;
         }
         Ok(())
@@ -248,13 +248,13 @@ impl<'a> Reader<'a> {
         match self.peek() {
             Some(byte) if starts_name(byte) => {
                 self.count_node()?;
-                Ok(Value::Text(Cow::Borrowed(self.name())))
+                Ok(Value::Text(Cow::Borrowed(self.unquoted_name())))
             }
             _ => self.value(),
         }
     }
 
-    fn name(&mut self) -> &'a str {
+    fn unquoted_name(&mut self) -> &'a str {
         let start = self.at;
         while self
             .peek()
@@ -262,12 +262,12 @@ impl<'a> Reader<'a> {
         {
             self.at += 1;
         }
-        self.since(start)
+        self.text_since(start)
     }
 
-    fn word(&mut self) -> Result<Value<'a>, JsonError> {
+    fn keyword(&mut self) -> Result<Value<'a>, JsonError> {
         let start = self.at;
-        match self.name() {
+        match self.unquoted_name() {
             "true" => Ok(Value::Bool(true)),
             "false" => Ok(Value::Bool(false)),
             "null" | "undefined" | "NaN" => Ok(Value::Null),
@@ -289,15 +289,15 @@ impl<'a> Reader<'a> {
 
     fn number(&mut self) -> Result<Value<'a>, JsonError> {
         let start = self.at;
-        self.take(b'-');
+        self.consume(b'-');
         let mut digits = self.skip_digits();
         let mut is_integer = true;
-        if self.take(b'.') {
+        if self.consume(b'.') {
             digits += self.skip_digits();
             is_integer = false;
         }
         if digits == 0 {
-            return Err(self.missing("a digit"));
+            return Err(self.expected_error("a digit"));
         }
         if matches!(self.peek(), Some(b'e' | b'E')) {
             self.at += 1;
@@ -305,11 +305,11 @@ impl<'a> Reader<'a> {
                 self.at += 1;
             }
             if self.skip_digits() == 0 {
-                return Err(self.missing("an exponent"));
+                return Err(self.expected_error("an exponent"));
             }
             is_integer = false;
         }
-        let text = self.since(start);
+        let text = self.text_since(start);
         // Skips the type suffixes of Java numbers.
         if matches!(self.peek(), Some(b'L' | b'S' | b'B' | b'F' | b'D')) {
             self.at += 1;
@@ -334,8 +334,8 @@ impl<'a> Reader<'a> {
                 at: self.bytes.len(),
                 problem: Problem::Ended,
             })?;
-            let piece = self.since(start);
-            if self.take(quote) {
+            let piece = self.text_since(start);
+            if self.consume(quote) {
                 if owned.is_empty() {
                     return Ok(Cow::Borrowed(piece));
                 }
@@ -420,18 +420,21 @@ fn normalize_number(text: &str) -> Cow<'_, str> {
         None => ("", text),
     };
     let end = digits.find(['.', 'e', 'E']).unwrap_or(digits.len());
-    let (whole, rest) = digits.split_at(end);
+    let (integer_part, rest) = digits.split_at(end);
     let has_bare_point = rest == "." || rest.starts_with(".e") || rest.starts_with(".E");
-    if !has_bare_point && !whole.is_empty() && (whole == "0" || !whole.starts_with('0')) {
+    if !has_bare_point
+        && !integer_part.is_empty()
+        && (integer_part == "0" || !integer_part.starts_with('0'))
+    {
         return Cow::Borrowed(text);
     }
-    let whole = match whole.trim_start_matches('0') {
+    let integer_part = match integer_part.trim_start_matches('0') {
         "" => "0",
         whole => whole,
     };
     let fraction = if has_bare_point { ".0" } else { "" };
     let rest = rest.get(usize::from(has_bare_point)..).unwrap_or_default();
-    Cow::Owned(format!("{sign}{whole}{fraction}{rest}"))
+    Cow::Owned(format!("{sign}{integer_part}{fraction}{rest}"))
 }
 
 /// Whether an unquoted name can start with this byte. All bytes of non-ASCII characters are allowed.

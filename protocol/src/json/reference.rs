@@ -1,8 +1,8 @@
 //! Replaces `{"$ref":"$.path"}` with the value at that path (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
 //! Java's fastjson writes a reference if an object occurs twice; it always points to the earlier occurrence. A
-//! reference remains a [`Value::Reference`] if its target contains itself (`$`, `..`, `@`), does not exist, or would
-//! exceed the limits.
+//! reference remains a [`Value::Reference`] if it is circular (as are `$`, the root, `..`, the parent, and `@`, the
+//! object itself), if its target does not exist, or if copying the target would exceed the limits.
 
 use super::reader::Limits;
 use super::value::Value;
@@ -85,7 +85,7 @@ fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
     let mut deepest = 0;
     match value {
         Value::Reference(_) => return None,
-        // A long string costs as many values as would fill the same memory.
+        // Charge a string by its size: as many nodes as would fill the same memory.
         Value::Text(text) | Value::Decimal(text) => {
             *budget = budget.checked_sub(text.len() / size_of::<Value<'_>>())?;
             return Some(0);
@@ -114,7 +114,7 @@ fn lookup<'v, 'a>(root: &'v Value<'a>, path: &str, budget: &mut usize) -> Option
     while !rest.is_empty() {
         let step;
         if let Some(after) = rest.strip_prefix('.') {
-            (step, rest) = name(after);
+            (step, rest) = split_name(after);
         } else {
             let after = rest.strip_prefix('[')?;
             let (inside, after) = after.split_once(']')?;
@@ -126,7 +126,7 @@ fn lookup<'v, 'a>(root: &'v Value<'a>, path: &str, budget: &mut usize) -> Option
 }
 
 /// Splits off the name before the next `.` or `[`, and removes its backslashes.
-fn name(text: &str) -> (String, &str) {
+fn split_name(text: &str) -> (String, &str) {
     let mut name = String::new();
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {

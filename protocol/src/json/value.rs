@@ -22,7 +22,8 @@ pub enum Value<'a> {
     /// An object. Keeps the order of the text, and repeated members. Most keys are texts, but Java also writes
     /// numbers and objects as keys.
     Object(Vec<(Value<'a>, Value<'a>)>),
-    /// A `{"$ref":"path"}` that could not be resolved. It is read as null, so only this entry is lost.
+    /// A `{"$ref":"path"}`, which fastjson writes for a repeated object, whose target could not be resolved. It is read
+    /// as null, so that the rest of the document stays usable.
     Reference(Cow<'a, str>),
 }
 
@@ -108,8 +109,8 @@ impl<'v, 'a> Members<'v, 'a> {
         found.map(|(_, value)| value)
     }
 
-    /// Reads the member with one of these names as a `T`. Returns `default` if it is missing, or if it is null and
-    /// the field cannot be empty.
+    /// Reads the member with one of these names as a `T`. Returns `default` if the member is missing, or if it is null
+    /// and `T` cannot represent null.
     pub fn field<T: super::FromValue>(
         &self,
         names: &[&str],

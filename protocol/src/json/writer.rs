@@ -21,7 +21,7 @@ pub struct Writer {
     out: Vec<u8>,
     flavour: Flavour,
     indented: bool,
-    level: usize,
+    indent_level: usize,
 }
 
 impl Writer {
@@ -31,7 +31,7 @@ impl Writer {
             out: Vec::with_capacity(256),
             flavour,
             indented: false,
-            level: 0,
+            indent_level: 0,
         }
     }
 
@@ -61,7 +61,7 @@ impl Writer {
     /// Begins an object; [`ObjectWriter::end`] ends it.
     pub fn object(&mut self) -> ObjectWriter<'_> {
         self.raw("{");
-        self.level += 1;
+        self.indent_level += 1;
         ObjectWriter {
             writer: self,
             empty: true,
@@ -85,7 +85,7 @@ impl Writer {
         is_multiline: bool,
     ) {
         self.raw("[");
-        self.level += 1;
+        self.indent_level += 1;
         for (index, item) in items.enumerate() {
             if index > 0 {
                 self.raw(",");
@@ -95,7 +95,7 @@ impl Writer {
             }
             item.write(self);
         }
-        self.level -= 1;
+        self.indent_level -= 1;
         if is_multiline {
             self.new_line();
         }
@@ -150,7 +150,8 @@ impl Writer {
 
     fn new_line(&mut self) {
         self.out.push(b'\n');
-        self.out.extend(std::iter::repeat_n(b'\t', self.level));
+        self.out
+            .extend(std::iter::repeat_n(b'\t', self.indent_level));
     }
 }
 
@@ -162,7 +163,7 @@ pub struct ObjectWriter<'w> {
 }
 
 impl ObjectWriter<'_> {
-    fn comma(&mut self) {
+    fn write_separator(&mut self) {
         if !self.empty {
             self.writer.raw(",");
         }
@@ -174,7 +175,7 @@ impl ObjectWriter<'_> {
         if value.is_null() {
             return;
         }
-        self.comma();
+        self.write_separator();
         if self.writer.indented {
             self.writer.new_line();
         }
@@ -190,7 +191,7 @@ impl ObjectWriter<'_> {
         if value.is_null() {
             return;
         }
-        self.comma();
+        self.write_separator();
         if self.writer.indented && key.is_text() {
             self.writer.new_line();
         }
@@ -201,7 +202,7 @@ impl ObjectWriter<'_> {
 
     /// Ends the object.
     pub fn end(self) {
-        self.writer.level -= 1;
+        self.writer.indent_level -= 1;
         if self.writer.indented && !self.empty {
             self.writer.new_line();
         }

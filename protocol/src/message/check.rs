@@ -11,9 +11,9 @@ use crate::properties::Soundness;
 /// Whether [`check`] reads the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyBody {
-    /// Compare the seal, or the body's checksum if there is no seal.
+    /// Verify the seal, or the body's checksum if there is no seal.
     Crc,
-    /// Compare no checksum, unless the properties look wrong.
+    /// Verify no checksum, unless the properties look corrupt.
     Skip,
 }
 
@@ -22,18 +22,18 @@ pub enum VerifyBody {
 pub enum Verdict<'a> {
     /// A valid record.
     Whole(RecordRef<'a>),
-    /// The filler: padding that takes up the rest of a commit-log file when the next record does not fit. Only its
-    /// first 8 bytes, size and magic, have a meaning.
+    /// Padding that takes up the rest of a commit-log file when the next record does not fit. Only its first 8 bytes,
+    /// size and magic, have a meaning.
     Blank {
-        /// Number of bytes up to the end of the file, as stated in the filler.
+        /// Number of bytes up to the end of the file, as stated in the padding.
         size: i32,
     },
     /// A record with consistent lengths but wrong content. The next record starts after `size` bytes.
     Damaged {
         /// Bytes of the record.
         size: usize,
-        /// The record, as far as it can be read. `None` if a field that every reader needs is wrong, or may be: see
-        /// [`Damage::BodyCrc`].
+        /// The record, if its fields can still be used. `None` if the topic or a port is invalid, or if the seal fails
+        /// although the body is intact, so that any other field may be wrong.
         record: Option<RecordRef<'a>>,
         /// The first fault found.
         damage: Damage,
@@ -49,7 +49,7 @@ pub enum Verdict<'a> {
 pub enum Damage {
     /// The body's checksum or the seal does not match. If the two numbers are equal, only the seal failed: the body is
     /// intact, but any other field may be corrupt.
-    #[error("{}", self.checksum_fault(*.stored, *.computed))]
+    #[error("{}", self.checksum_error_text(*.stored, *.computed))]
     BodyCrc {
         /// The body checksum stored in the record.
         stored: i32,
@@ -85,7 +85,7 @@ impl Damage {
         matches!(self, Self::BodyCrc { stored, computed } if stored == computed)
     }
 
-    fn checksum_fault(&self, stored: i32, computed: i32) -> String {
+    fn checksum_error_text(&self, stored: i32, computed: i32) -> String {
         if self.is_broken_seal() {
             "the record's checksum does not match: its head, topic or properties are damaged"
                 .to_owned()
@@ -95,7 +95,8 @@ impl Damage {
     }
 }
 
-/// Checks the record at the start of `bytes`, which must contain everything up to the end of the readable part.
+/// Checks the record at the start of `bytes`. The slice must extend to the end of the readable data, because a record
+/// that runs past it is reported as not a record.
 ///
 /// The caller must check that the physical offset is correct and that queue offsets are consecutive.
 #[must_use]

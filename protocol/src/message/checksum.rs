@@ -1,12 +1,13 @@
 //! The checksum over a whole commit log record, called the *seal*, in the format of RocketMQ 5
 //! (`enabledAppendPropCRC`).
 //!
-//! The seal is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten decimal digits with the lowest first, 0x02.
-//! The number is the CRC-32 of all bytes before these 20, without its highest bit.
+//! The seal is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten decimal digits with the least significant
+//! first, and the pair separator 0x02. The number is the CRC-32 of all bytes before these 20, without its highest bit.
 //!
-//! A broker without support for seals treats one as an ordinary property, and copies it into derived records, where it
-//! is stale. Such a broker drops the last 0x02 or appends more properties, so the copy is not recognised as a seal. For
-//! the one exception, see `DEFERRED_MARKER`.
+//! A broker without support for seals treats a seal as an ordinary property. When it writes a copy of a message (a
+//! retry, for example), the copy inherits a *stale* seal, which does not match its bytes. Normally that is harmless:
+//! such a broker drops the last 0x02 or appends more properties, so the stale seal is not recognised as a seal.
+//! `DEFERRED_MARKER` handles the one exception.
 
 use crc32fast::Hasher;
 
@@ -23,12 +24,12 @@ const DIGITS: usize = 10;
 /// Bytes of a seal that are always the same.
 const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 
-/// Precedes the seal of a deferred message: a delayed, timed or uncommitted transactional one. Readers of properties
-/// skip such empty pairs.
+/// Three separators that precede the seal of a deferred message: a delayed, timed or uncommitted transactional one.
+/// Property parsers skip them as empty pairs.
 ///
-/// mini-MQ up to 0.1.4 copies the properties of these messages byte for byte when it delivers or abandons them. In such
-/// a copy, this marker shows that the seal is stale. With only two separators, a single flipped bit could produce the
-/// marker.
+/// When mini-MQ up to 0.1.4 delivers or abandons such a message, it copies the properties byte for byte, so the stale
+/// seal would make the copy look corrupt. The marker shows that the seal was computed for the deferred original. It has
+/// three separators because ordinary records have one, and a single flipped bit could turn that into two.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
 /// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
 /// the log, it appends a property. Without room for that property, the stale seal would stay last and look corrupt.

@@ -8,7 +8,7 @@ use super::layout::{BORN_HOST_AT, MAGIC_V1, MAX_TOPIC_LEN, MIN_RECORD_LEN, body_
 use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, needs_separator};
 use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 
-/// Length of everything before the body, if both hosts have IPv6 addresses.
+/// The length of a record's head (everything before the body), if both hosts have IPv6 addresses.
 const MAX_HEAD_LEN: usize = body_at(BORN_HOST_V6 | STORE_HOST_V6);
 
 /// The content of a record.
@@ -24,7 +24,7 @@ pub struct RecordFields<'a> {
     pub queue_offset: i64,
     /// Offset in the commit log. [`super::patch`] can set it later.
     pub physical_offset: i64,
-    /// Flag word. The encoder sets and clears the bits for IPv6 hosts.
+    /// The system flags. The encoder sets and clears the bits for IPv6 hosts.
     pub sys_flag: i32,
     /// When the producer made it, ms since 1970.
     pub born_timestamp: i64,
@@ -80,7 +80,7 @@ pub enum EncodeError {
 }
 
 impl RecordFields<'_> {
-    /// The flag word as it will be written, with the correct bits for IPv6 hosts.
+    /// `sys_flag` as it will be written, with the correct bits for IPv6 hosts.
     #[must_use]
     pub fn written_sys_flag(&self) -> i32 {
         let bit = |host: &SocketAddr, mask: i32| if host.is_ipv6() { mask } else { 0 };
@@ -89,10 +89,11 @@ impl RecordFields<'_> {
             | bit(&self.store_host, STORE_HOST_V6)
     }
 
-    /// Bytes of the record.
+    /// The length of the encoded record in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        // `MIN_RECORD_LEN` assumes two IPv4 hosts (flag word 0). Replace that head's length with this record's.
+        // `body_at(sys_flag)` is the length of the head. `MIN_RECORD_LEN` includes a head with two IPv4 hosts
+        // (`sys_flag` 0), so replace that length with this record's.
         let fixed = MIN_RECORD_LEN - body_at(0) + body_at(self.written_sys_flag());
         fixed
             + self.body.len()
@@ -132,7 +133,7 @@ impl RecordFields<'_> {
         let Some(out) = out.get_mut(..len) else {
             return Err(EncodeError::Room { need: len, have });
         };
-        let (head, head_len) = self.head(len);
+        let (head, head_len) = self.encode_head(len);
         let has_separator = needs_separator(self.properties, self.appended_properties);
         let properties_len = joined_len(self.properties, self.appended_properties) + gap;
 
@@ -161,7 +162,7 @@ impl RecordFields<'_> {
     }
 
     /// Encodes everything before the body, for a record of `len` bytes. Returns the buffer and how much of it is used.
-    fn head(&self, len: usize) -> ([u8; MAX_HEAD_LEN], usize) {
+    fn encode_head(&self, len: usize) -> ([u8; MAX_HEAD_LEN], usize) {
         let mut head = [0; MAX_HEAD_LEN];
         let (fixed, rest) = head.split_at_mut(BORN_HOST_AT);
         let mut fixed = Cursor(fixed);

@@ -12,7 +12,7 @@ pub const MAGIC_V2: i32 = 0xDAA3_20AB_u32.cast_signed();
 /// Magic of a filler ("blank" in RocketMQ): padding that takes up the rest of a commit-log file when the next record
 /// does not fit.
 pub const MAGIC_BLANK: i32 = 0xCBD4_3194_u32.cast_signed();
-/// Length of the part of a filler that has a meaning: size and magic.
+/// Length of a filler's header: size and magic. The rest of a filler is ignored.
 pub const BLANK_LEN: usize = 8;
 
 /// Position of the record's size, i32.
@@ -83,8 +83,8 @@ pub const fn body_at(sys_flag: i32) -> usize {
     body_len_at(sys_flag) + 4
 }
 
-/// Sets the fields that are only known while the store is locked. Does nothing if the slice is too short for a
-/// record.
+/// Writes the fields that the store assigns when it appends the record. A field that lies beyond the end of the slice
+/// is skipped.
 pub fn patch(record: &mut [u8], queue_offset: i64, physical_offset: i64, store_timestamp: i64) {
     let at = store_timestamp_at(read_i32(record, SYS_FLAG_AT));
     for (at, value) in [
@@ -182,7 +182,7 @@ impl MessageError {
     }
 }
 
-/// The positions of a record's parts. They are all inside of the checked bytes.
+/// The positions of a record's parts. They all lie within the bytes from which the layout was parsed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     size: u32,

@@ -1,5 +1,8 @@
 //! A client's in-memory copy of the catalog (the cluster-wide settings on the name servers), and the edits that it
 //! turns into compare-and-set proposals.
+//!
+//! An entry's key is `kind/name`. The catalog's revision rises with each change, and each entry has the revision at
+//! which it last changed.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +95,8 @@ impl Content {
             }
         }
         proposals.retain(|proposal| !proposal.set.is_empty() || !proposal.remove.is_empty());
-        // Only the first proposal can require the catalog's revision, because it changes that revision.
+        // Only the first proposal can require that the catalog is still at the known revision. Applying it raises the
+        // revision, so later proposals would always fail that check.
         if let Some(first) = proposals.first_mut() {
             first.if_revision = edits.needs_same_revision.then_some(self.version.revision);
         }

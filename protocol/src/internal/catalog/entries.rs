@@ -1,5 +1,8 @@
 //! The entries of the catalog (the cluster-wide settings on the name servers) for broker sets, topics, topic
-//! tombstones, consumer groups and broker configuration keys. A broker set is a master and its slaves.
+//! tombstones, consumer groups and broker configuration keys. A broker set, or "set", is a master and its slaves. An
+//! entry's revision is the catalog's version number at the entry's last change.
+//!
+//! In `setting!`, the name after the struct's colon is the kind of entry, and each field's string is its JSON key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -42,9 +45,10 @@ setting! {
 setting! {
     /// A configuration key of all brokers.
     pub struct BrokerKeyEntry: BrokerKey {
-        /// When it was set, in ms since 1970. Unlike the revision, this identifies the change in a rebuilt catalog too.
+        /// When the key was set, in ms since 1970. This identifies the change even after the catalog is rebuilt, which
+        /// assigns new revisions.
         at_ms: i64 = "at";
-        /// As in a properties file.
+        /// The key's value, written as in a properties file.
         value: String = "value";
     }
 }
@@ -61,7 +65,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The placement at a set that the topic has [left](TopicEntry::left).
+    /// No queues and no permission: the placement at a set listed in [`TopicEntry::left`].
     pub const NONE: Self = Self {
         read: 0,
         write: 0,
@@ -87,7 +91,8 @@ impl Placement {
     }
 }
 
-/// Placements by the name of their set. Most sets of a topic have the same one, so it is written once: `{"8,8,6":"a b"}`.
+/// A topic's placements by set name. Most sets have the same placement, so the JSON maps each distinct
+/// `read,write,perm` to the names of its sets: `{"8,8,6":"a b"}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placements(pub BTreeMap<String, Placement>);
 
@@ -148,7 +153,7 @@ fn unescaped(set: &str) -> String {
 }
 
 wire_enum! {
-    /// How far a resize has come.
+    /// The current step of a resize, which changes a topic's queue counts or sets.
     #[derive(Default)]
     pub enum ResizeStep {
         /// Sends are paused.
@@ -184,14 +189,16 @@ setting! {
     pub struct TopicEntry: Topic {
         /// Its attributes.
         attributes: Attributes = "attributes";
-        /// The sets that have deleted the topic locally, without a tombstone, since it was last changed.
+        /// The sets that have deleted only their own copy of the topic since this entry was last changed. Unlike a
+        /// cluster-wide deletion, that leaves no tombstone.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets whose placement was taken away. They keep their messages. A set that has the topic locally, and is
-        /// in neither `left` nor `sets`, adds itself to `sets`.
+        /// The sets whose placement was taken away; they keep their messages. A set that has the topic locally adds
+        /// itself to `sets`, unless it is listed here.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
-        /// Its order configuration, such as `broker-a:4;broker-b:4`. Only name servers write it.
+        /// The fixed queue counts for ordered producers, such as `broker-a:4;broker-b:4`. Only name servers write this
+        /// field.
         order: Option<String> = "order";
         /// The resize in progress, if any.
         resize: Option<Resize> = "resize";
@@ -283,7 +290,7 @@ setting! {
 }
 
 impl GroupEntry {
-    /// The settings, for a group with this name.
+    /// Decodes the group's configuration from `other`, and sets `name` as its group name.
     ///
     /// # Errors
     /// A field has the wrong type.
@@ -293,7 +300,7 @@ impl GroupEntry {
         Ok(group)
     }
 
-    /// The fields that this release does not know.
+    /// The fields of `other` that this release does not know.
     pub fn unknown(&self) -> RawFields {
         // The known fields are those that survive decoding and encoding again.
         let known = RawFields::of(&self.settings("").unwrap_or_default());

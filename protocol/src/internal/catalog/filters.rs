@@ -1,5 +1,6 @@
-//! The entries for deployed message filters in the catalog (the cluster-wide settings on the name servers). They omit
-//! the filter's module (its code), which is too large, and timestamps, which differ between brokers.
+//! The entries for deployed message filters in the catalog, the key-value store of cluster-wide settings on the name
+//! servers. An entry's *name* identifies it among the entries of its kind. The entries omit the filter's module (its
+//! WebAssembly code), which is too large, and timestamps, which differ between brokers.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,13 @@ setting! {
     pub struct FilterEntry: Filter {
         /// SHA-256 of the module, hexadecimal.
         hash: String = "hash";
-        /// Bytes of the module.
+        /// The module's size in bytes.
         size: i64 = "size";
     }
 }
 
 impl FilterEntry {
-    /// The name of a version's entry.
+    /// The name of the entry for this version of a filter.
     pub fn name(filter: &str, version: i32) -> String {
         format!("{filter}@{version}")
     }
@@ -32,7 +33,7 @@ impl FilterEntry {
         }
     }
 
-    /// The version in the entry with this name. `None` if the name is malformed.
+    /// Converts this entry, which is stored under `name`, to a filter version. `None` if the name is malformed.
     pub fn into_version(self, name: &str) -> Option<FilterVersion> {
         let (filter, number) = name.split_once('@')?;
         Some(FilterVersion {
@@ -52,7 +53,7 @@ setting! {
         filter: String = "filter";
         /// SHA-256 of its module.
         hash: String = "hash";
-        /// One of [`FilterAttachment::ON_ERROR`].
+        /// What to do with a message on which the filter fails: one of [`FilterAttachment::ON_ERROR`].
         on_error: String = "onError";
         /// What the filter reads as its parameters. They may hold a secret.
         parameters: BTreeMap<String, String> = "parameters";
@@ -79,7 +80,8 @@ impl AttachmentEntry {
         }
     }
 
-    /// The attachment in the entry with this name, without id and time. `None` if the name is malformed.
+    /// Converts this entry, which is stored under `name`, to an attachment whose id and timestamp are unset. `None` if
+    /// the name is malformed.
     pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
         let (topic, group) = name.split_once('@')?;
         Some(FilterAttachment {

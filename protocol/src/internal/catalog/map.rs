@@ -1,6 +1,10 @@
 //! The name servers' protocol for the catalog, the settings that all broker sets of a cluster share. At this level a
 //! catalog is a versioned map of opaque values, with compare-and-set. Codes 31100 to 31103.
 //!
+//! A broker *set* is a master and its slaves; its master follows the catalog by long polling. The *leader* is the name
+//! server that leads their Raft group. A catalog is created by *staging* a draft and then publishing it. In `body!`,
+//! each field is followed by its JSON name.
+//!
 //! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +18,7 @@ use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
 
 /// Maximum size of all catalogs together, as counted by [`entry_bytes`].
 pub const MAX_CATALOG_BYTES: usize = 4 << 20;
-/// The last part of that size, which only deletions and [urgent](Proposal::is_urgent) changes may use.
+/// The part of `MAX_CATALOG_BYTES` that only deletions and [urgent](Proposal::is_urgent) changes may use.
 pub const RESERVED_BYTES: usize = 256 << 10;
 /// Maximum size of the entries in one [`Proposal`] or [`Staging`].
 pub const MAX_COMMAND_BYTES: usize = 64 << 10;
@@ -25,11 +29,11 @@ pub const ABSENT: i64 = 0;
 /// An ext field in the answers to broker registrations and cluster info requests: the clusters that have a catalog,
 /// separated by `,`. Absent if there is none.
 pub const CATALOGS_FIELD: &str = "catalogs";
-/// An ext field in the cluster info answer: the sets that are draining or retired, as `CLUSTER:SET` and separated by
-/// `,`.
+/// An ext field in the cluster info answer: the sets that take no new messages because they are being removed (draining
+/// or retired). Each is written as `CLUSTER:SET`, separated by `,`.
 pub const INACTIVE_SETS_FIELD: &str = "inactiveSets";
 
-/// What an entry needs beside its key and value: a revision and punctuation.
+/// The bytes of JSON that an entry takes besides its key and value: its revision and punctuation.
 const ENTRY_OVERHEAD: usize = 32;
 /// The ext field with the [`Reason`] of a refusal.
 const REASON_FIELD: &str = "catalogRefusal";
@@ -49,12 +53,17 @@ pub fn announces_inactive_set(answer: &Command, cluster: &str, set: &str) -> boo
 
 /// The size of an entry in the name servers' snapshot, which is JSON.
 pub fn entry_bytes(key: &str, value: &str) -> usize {
-    let escaped = |byte| match byte {
+    let escaped_len = |byte| match byte {
         b'"' | b'\\' => 2,
         ..b' ' => 6,
         _ => 1,
     };
-    ENTRY_OVERHEAD + key.bytes().chain(value.bytes()).map(escaped).sum::<usize>()
+    ENTRY_OVERHEAD
+        + key
+            .bytes()
+            .chain(value.bytes())
+            .map(escaped_len)
+            .sum::<usize>()
 }
 
 /// The value of an entry. It may hold a password, so `Debug` shows only its length.
@@ -85,7 +94,8 @@ header! {
     pub struct CatalogHeader<'a> {
         /// The cluster whose catalog is meant.
         cluster: &'a str = b"clusterName",
-        /// Whether brokers check access. A name server that does not then refuses with [`Reason::Unprotected`].
+        /// Set if the brokers use access control. A name server without access control then refuses the request with
+        /// [`Reason::Unprotected`].
         needs_access_control: bool = b"needsAccessControl" or false,
     }
 }
@@ -95,7 +105,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Version: Standard {
-        /// Random, and new after each `cluster init`.
+        /// Identifies the catalog. `mqadmin cluster init` chooses a new random id each time.
         id: String = "id";
         /// Counts the changes. It is at least 1.
         revision: i64 = "revision";
@@ -135,7 +145,7 @@ impl Entry {
         }
     }
 
-    /// Its size, as limits count it.
+    /// The entry's size, as counted towards the size limits.
     pub fn bytes(&self) -> usize {
         entry_bytes(&self.key, &self.value.0)
     }
@@ -148,7 +158,8 @@ body! {
     pub struct Progress: Standard {
         /// The version that the set has applied, apart from `pending`.
         applied: Version = "applied";
-        /// Whether the set's release knows a topic's field `order`. Release 0.1.4 reports such an entry as pending.
+        /// Whether the set's software understands the field `order` in topic entries. Release 0.1.4 does not, and lists
+        /// such entries in `pending`.
         knows_order: bool = "knowsOrder";
         /// What the set could not apply, as lines for operators. The leader keeps only the first few.
         pending: Vec<String> = "pending";
@@ -181,7 +192,8 @@ body! {
         known: Option<Version> = "known";
         /// The progress of the reader's broker set, if the reader is a master.
         progress: Option<Progress> = "progress";
-        /// How long the leader holds the request while it has no catalog, or no later revision of `known`.
+        /// Long-poll timeout. The leader holds the request this long while the cluster has no catalog, or no revision
+        /// newer than `known`.
         wait_ms: i64 = "waitMillis";
     }
 }
@@ -195,11 +207,13 @@ body! {
         checks_access: bool = "checksAccess";
         /// The entries that were set after [`Read::known`], in the order of their keys.
         entries: Vec<Entry> = "entries";
-        /// Whether `entries` is the whole catalog instead. That can happen whenever `version` is not the known one.
+        /// If true, `entries` is the whole catalog rather than a delta. The leader may choose that whenever `version`
+        /// differs from the reader's.
         is_whole: bool = "isWhole";
         /// The keys that were removed after [`Read::known`].
         removed: Vec<String> = "removed";
-        /// `None`: the cluster has no catalog. If name servers have lost changes, it may be below the known one.
+        /// The current version, or `None` if the cluster has no catalog. It may be older than the reader's if the name
+        /// servers have lost changes.
         version: Option<Version> = "version";
     }
 }
@@ -215,7 +229,7 @@ body! {
         id: String = "id";
         /// The revision that the whole catalog must still have, for a change that depends on the absence of entries.
         if_revision: Option<i64> = "ifRevision";
-        /// Whether it may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
+        /// Whether the change may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
         is_urgent: bool = "isUrgent";
         /// The keys to remove.
         remove: Vec<String> = "remove";
@@ -233,17 +247,18 @@ impl Proposal {
         }
     }
 
-    /// Sets a key, or removes it with `None`, if it still has the revision `seen`.
-    pub fn edit(&mut self, key: impl Into<String>, seen: i64, value: Option<String>) {
+    /// Adds a change that sets `key` to `value`, or removes it if that is `None`. The proposal fails unless the key
+    /// still has `expected_revision`.
+    pub fn edit(&mut self, key: impl Into<String>, expected_revision: i64, value: Option<String>) {
         let key = key.into();
-        self.expect.insert(key.clone(), seen);
+        self.expect.insert(key.clone(), expected_revision);
         match value {
             Some(value) => drop(self.set.insert(key, Opaque(value))),
             None => self.remove.push(key),
         }
     }
 
-    /// Its size, which may be up to [`MAX_COMMAND_BYTES`].
+    /// The proposal's size, which must not exceed [`MAX_COMMAND_BYTES`].
     pub fn bytes(&self) -> usize {
         let value = |key| self.set.get(key).map_or("", |value| &value.0);
         self.expect
@@ -266,11 +281,12 @@ wire_enum! {
 }
 
 body! {
-    /// Body of STAGE_CATALOG (31102). Each step may be repeated. The answer is `version`.
+    /// Body of STAGE_CATALOG (31102). Each step is safe to retry. The answer is the new catalog's `Version`.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Staging: Standard {
-        /// For [`Step::Add`]. An entry keeps its revision. With [`ABSENT`] it gets that of `version`.
+        /// The entries of a [`Step::Add`]. They keep their revisions, except that [`ABSENT`] is replaced by the
+        /// revision of `version`.
         entries: Vec<Entry> = "entries";
         /// The catalog that the cluster must still have, or `None` if it must have none.
         replaces: Option<Version> = "replaces";
@@ -294,13 +310,13 @@ body! {
 }
 
 body! {
-    /// The last report of a set.
+    /// What the leader knows about a set that follows the catalog.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Follower: Standard {
-        /// The report.
+        /// The progress that the set last reported.
         progress: Progress = "progress";
-        /// Its age.
+        /// The time since that report.
         silent_ms: i64 = "silentMillis";
     }
 }
@@ -335,7 +351,7 @@ body! {
 }
 
 wire_enum! {
-    /// Why a request about a catalog has failed. Only after [`Reason::Uncertain`] may it have changed something.
+    /// Why a catalog request has failed. With every reason except [`Reason::Uncertain`], nothing was changed.
     pub enum Reason {
         /// No name server keeps catalogs: they lack `enableControllerInNamesrv`, or run an earlier release.
         Unsupported = "unsupported",
@@ -368,7 +384,7 @@ wire_enum! {
 pub struct Refusal {
     /// The machine-readable cause.
     pub reason: Reason,
-    /// For operators: cause and remedy. It quotes no value.
+    /// Cause and remedy, for operators. It never contains an entry's value, which could be a password.
     pub remark: String,
 }
 
@@ -389,7 +405,7 @@ impl Refusal {
         Self::new(Reason::Uncertain, remark)
     }
 
-    /// The answer that carries it.
+    /// Encodes this refusal as the answer to `request`.
     pub fn to_answer(&self, request: &Command) -> Command {
         let code = match self.reason {
             Reason::NoLeader => response::CONTROLLER_NOT_LEADER,
@@ -401,7 +417,7 @@ impl Refusal {
         answer
     }
 
-    /// The refusal in an answer, unless that is a success.
+    /// Decodes the refusal in an answer. Returns `None` for a successful answer.
     pub fn of_answer(answer: &Command) -> Option<Self> {
         let reason = match answer.code {
             response::SUCCESS => return None,

@@ -1,5 +1,8 @@
-//! The requests with which a broker reports its membership in the catalog (the cluster-wide settings on the name
-//! servers), and with which its broker set (a master and its slaves) joins. Codes 31110 to 31112.
+//! Request and answer bodies for membership in the catalog, the cluster-wide settings on the name servers. A broker
+//! "follows" the catalog when it keeps a local copy and applies the entries.
+//!
+//! A broker set (a master and its slaves; "set" below) joins in three steps: `mqadmin` reads its settings
+//! (`SetSettings`), merges them into the catalog, and sends it `Join`.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +11,13 @@ use crate::body::{body, wire_enum};
 use super::entries::SetEntry;
 use super::map::{Entry, Opaque, Version};
 
-/// A header field. When creating or updating topics (17, 18): the sets that get the queue counts and permission,
-/// separated by `;`; by default the set that is asked. When reading a topic's configuration (351): if present, the
-/// answer is the topic's catalog entry.
+/// A header field of requests about topics.
+/// - When creating or updating topics (codes 17, 18), it lists the sets to which the queue counts and permission apply,
+///   separated by `;`. The default is the set that receives the request.
+/// - When reading a topic's configuration (code 351), its presence asks for the topic's catalog entry instead.
 pub const SETS_FIELD: &str = "catalogSets";
-/// A header field of a topic deletion (215): the topic is deleted at all sets, with a tombstone.
+/// A header field of a topic deletion (code 215). It asks for a tombstone in the catalog, which deletes the topic at
+/// all sets.
 pub const TOMBSTONE_FIELD: &str = "catalogMark";
 
 wire_enum! {
@@ -45,19 +50,20 @@ body! {
         is_caught_up: bool = "isCaughtUp";
         /// Whether it is the master of its set.
         is_master: bool = "isMaster";
-        /// Whether the broker's release applies configuration keys from the catalog. Release 0.1.5 reports them as
-        /// pending.
+        /// Whether the broker's release can apply broker configuration keys from the catalog. Release 0.1.5 cannot, and
+        /// lists those entries in `pending`.
         knows_broker_keys: bool = "knowsBrokerKeys";
-        /// Whether it could not run a deployed filter now.
+        /// Whether the broker currently has no filter server on which to run WebAssembly message filters.
         lacks_filter_server: bool = "lacksFilterServer";
-        /// The longest `reserve.time` that it can honour. `None`: it has an archive.
+        /// The longest topic retention (`reserve.time`), in hours, that the broker can honour. `None` (no limit) if it
+        /// archives old messages.
         longest_hours: Option<i64> = "longestHours";
-        /// Why entries are not fully applied, by key, limited to what the caller may see. A topic with a pending
-        /// tombstone is closed.
+        /// The catalog entries that the broker has not fully applied: the reason for each, by key, limited to what the
+        /// caller may see. A topic whose tombstone is listed here can be neither read nor written.
         pending: BTreeMap<String, String> = "pending";
         /// Whether it serves producers and consumers.
         serves: bool = "serves";
-        /// The sets in its stored copy.
+        /// The broker sets listed in the broker's local copy of the catalog, by name.
         sets: BTreeMap<String, SetEntry> = "sets";
         /// The broker's membership in the catalog.
         standing: CatalogMembership = "standing";
@@ -67,12 +73,13 @@ body! {
 }
 
 body! {
-    /// Answer to GET_SET_SETTINGS (31111), which has passwords.
+    /// Answer to GET_SET_SETTINGS (31111): all settings of one broker set. It contains the users' passwords.
     #[non_exhaustive]
     pub struct SetSettings: Standard, large {
         /// The set's local copy of the catalog, which has no users.
         copy: Vec<Entry> = "copy";
-        /// The settings in force, as values by key. A topic has only this set's placement.
+        /// The settings in force at this set, by catalog key. A topic's value has the queue counts and permission of
+        /// this set only.
         own: BTreeMap<String, Opaque> = "own";
         /// The set's membership report.
         report: MembershipReport = "report";
@@ -86,9 +93,9 @@ body! {
     /// than by auto-creation of topics and groups.
     #[non_exhaustive]
     pub struct Join: Standard, large {
-        /// [`SetSettings::own`] as it was merged.
+        /// The set's settings ([`SetSettings::own`]) that were merged into the catalog.
         own: BTreeMap<String, Opaque> = "own";
-        /// The catalog version that includes the merge. The set skips the tombstones up to it.
+        /// The catalog version that includes the merge. The set ignores topic deletions recorded up to this version.
         version: Version = "version";
     }
 }

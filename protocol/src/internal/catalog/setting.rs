@@ -1,5 +1,5 @@
-//! The format of keys and values in the catalog (the cluster-wide settings on the name servers). A value is JSON that
-//! omits default fields, so equal settings have equal bytes.
+//! The format of keys and values in the catalog (the cluster-wide settings on the name servers). A value is JSON text
+//! (`Opaque`) that omits default fields, so equal settings have equal bytes.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ wire_enum! {
     /// What an entry is about. Its key is `KIND/NAME`.
     #[derive(PartialOrd, Ord)]
     pub enum Kind {
-        /// A broker set.
+        /// A broker set: a master and its slaves.
         Set = "set",
-        /// A tombstone: the deletion of a topic at all broker sets.
+        /// A tombstone, which tells all broker sets to delete a topic.
         Mark = "mark",
-        /// The revision up to which tombstones were dropped. The name is empty.
+        /// The catalog revision up to which old tombstones have been removed. A single entry, with an empty name.
         DroppedMarks = "droppedMarks",
         /// A topic.
         Topic = "topic",
@@ -24,15 +24,15 @@ wire_enum! {
         Group = "group",
         /// A user, with password and policies.
         User = "user",
-        /// The count of user deletions. The name is empty.
+        /// The count of user deletions. A single entry, with an empty name.
         UserDeletions = "userDeletions",
-        /// The accounts with which the members of a set sign.
+        /// The accounts with which the brokers of a set sign their own requests.
         Signers = "signers",
         /// The quotas of an account.
         AccountQuota = "quota",
         /// A version of a deployed filter.
         Filter = "filter",
-        /// The filter of a group and a topic.
+        /// The assignment of a message filter to a consumer group and topic.
         Attachment = "attachment",
         /// A configuration key of all brokers.
         BrokerKey = "key",
@@ -67,15 +67,15 @@ pub trait Setting: FromValue + ToJson {
 
     /// Writes the value.
     fn encode(&self) -> Opaque {
-        text_of(self)
+        to_json_text(self)
     }
 }
 
-fn text_of(value: &(impl ToJson + ?Sized)) -> Opaque {
+fn to_json_text(value: &(impl ToJson + ?Sized)) -> Opaque {
     Opaque(String::from_utf8_lossy(&json::encode(value, Flavour::Standard)).into_owned())
 }
 
-/// The members of an object, each as JSON text.
+/// The fields of a JSON object, each as unparsed JSON text. Preserves fields that this release does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawFields(pub(super) BTreeMap<String, Opaque>);
 
@@ -84,14 +84,14 @@ impl RawFields {
     pub(super) fn except(object: &Value<'_>, known: &[&str]) -> Result<Self, BodyError> {
         let others = object.members()?.iter().filter_map(|(name, value)| {
             let name = name.as_text().filter(|name| !known.contains(name))?;
-            Some((name.to_owned(), text_of(value)))
+            Some((name.to_owned(), to_json_text(value)))
         });
         Ok(Self(others.collect()))
     }
 
-    /// The members that a body writes.
+    /// The fields of `body`'s JSON encoding.
     pub(super) fn of(body: &impl ToJson) -> Self {
-        let text = text_of(body);
+        let text = to_json_text(body);
         let fields = json::read(&text.0)
             .ok()
             .and_then(|object| Self::except(&object, &[]).ok());
@@ -99,7 +99,7 @@ impl RawFields {
     }
 
     pub(super) fn set(&mut self, name: &str, value: &impl ToJson) {
-        self.0.insert(name.to_owned(), text_of(value));
+        self.0.insert(name.to_owned(), to_json_text(value));
     }
 
     /// The names of the members.
@@ -126,8 +126,10 @@ impl ToJson for RawFields {
     }
 }
 
-/// Declares the struct for an entry's value, or without `: KIND` a struct nested in one. Fields with their type's
-/// default are not written.
+/// Declares a struct and its JSON encoding, which omits fields that have their type's default value.
+///
+/// `pub struct Name: Kind { .. }` declares the value of entries of that kind, and implements `Setting`. Without
+/// `: Kind`, it declares a struct to be nested in such a value.
 macro_rules! setting {
     (
         $(#[$attribute:meta])*

@@ -16,7 +16,7 @@ use super::value::Value;
 /// Deepest nesting of arrays and objects in a body.
 pub const MAX_BODY_DEPTH: usize = 128;
 
-/// Maximum work of `[*]`, LIKE and LENGTH for one message. Reading a byte is one step.
+/// The maximum work that the wildcard `[*]`, `LIKE` and `LENGTH` may do for one message. Reading a byte is one step.
 pub(super) const MAX_STEPS: usize = 200_000_000;
 
 /// An expression with up to this many paths needs no allocation for them.
@@ -56,7 +56,8 @@ pub(super) enum Field<'b> {
 }
 
 impl<'b> Field<'b> {
-    /// `json` is a valid value, or empty. `None` for a number past the limits.
+    /// Parses validated JSON text. Empty text, for a path that was not found, is NULL. Returns `None` for a number that
+    /// is too long or has too large an exponent.
     fn parse(json: &'b str) -> Option<Self> {
         Some(Self::Other(match json.bytes().next() {
             Some(b'"') => return Some(Self::Text(unescape(&json[1..json.len() - 1]))),
@@ -77,7 +78,7 @@ impl<'b> Field<'b> {
     }
 }
 
-/// A body that is JSON.
+/// A body that is valid JSON, with the extracted values.
 pub(super) struct Document<'b> {
     text: &'b str,
     /// The value of each path, indexed by [`PathId`]. NULL for a path with `[*]`.
@@ -129,7 +130,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
                 .expect_bytes(scanner.skip_whitespace(end), b":")
                 .ok()?;
         }
-        let end = scanner.value(at, None, 0).ok()?;
+        let end = scanner.scan_value(at, None, 0).ok()?;
         let json = json[at..end].trim_ascii();
         at = end + 1;
         Some(Child { name, json })
@@ -149,7 +150,7 @@ pub(super) fn read_document<'b>(
         paths,
         spans: smallvec![0..0; paths.nodes.len()],
     };
-    scanner.document().map_err(|error| match error {
+    scanner.scan_document().map_err(|error| match error {
         // Report a body that looks like UTF-16 as an encoding error. It has passed the UTF-8 check, because ASCII
         // characters in UTF-16 only add a zero in every other byte.
         ScanError::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
@@ -172,7 +173,7 @@ pub(super) fn read_document<'b>(
     Ok(Document { text, fields })
 }
 
-/// Smaller than [`UnreadableBody`], which makes the scan quicker.
+/// A scan error with its byte position. It is smaller than [`UnreadableBody`], which makes the scan quicker.
 enum ScanError {
     Syntax(usize),
     Depth(usize),
@@ -205,10 +206,10 @@ impl Scanner<'_> {
         is_match.then_some(at + N).ok_or(ScanError::Syntax(at))
     }
 
-    fn document(&mut self) -> ScanResult {
+    fn scan_document(&mut self) -> ScanResult {
         const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
         let start = self.expect_bytes(0, BYTE_ORDER_MARK).unwrap_or(0);
-        let end = self.value(start, Some(ROOT), 0)?;
+        let end = self.scan_value(start, Some(ROOT), 0)?;
         (end == self.text.len())
             .then_some(end)
             .ok_or(ScanError::Syntax(end))
@@ -217,7 +218,7 @@ impl Scanner<'_> {
     /// Scans a value and the whitespace around it, and records its span under `path`. `path` is `None` if the
     /// expression needs neither the value nor anything inside it.
     #[inline(always)]
-    fn value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
+    fn scan_value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
         let at = self.skip_whitespace(at);
         let end = match self.byte(at) {
             Some(b'"') => self.rest_of_string(at + 1),
@@ -227,7 +228,7 @@ impl Scanner<'_> {
             Some(b't') => self.expect_bytes(at, b"true"),
             Some(b'f') => self.expect_bytes(at, b"false"),
             Some(b'n') => self.expect_bytes(at, b"null"),
-            _ => self.number(at),
+            _ => self.scan_number(at),
         }?;
         if let Some(path) = path {
             self.spans[path] = at..end;
@@ -246,7 +247,7 @@ impl Scanner<'_> {
                 self.paths.nodes[path].member(&unescape(&self.text[name_start..at - 1]))
             });
             at = self.expect_bytes(self.skip_whitespace(at), b":")?;
-            at = self.value(at, child_path, depth)?;
+            at = self.scan_value(at, child_path, depth)?;
             if self.byte(at) != Some(b',') {
                 return self.expect_bytes(at, b"}");
             }
@@ -261,7 +262,7 @@ impl Scanner<'_> {
         let mut index = 0;
         loop {
             let child_path = path.and_then(|path| self.paths.nodes[path].element(index));
-            at = self.value(at, child_path, depth)?;
+            at = self.scan_value(at, child_path, depth)?;
             if self.byte(at) != Some(b',') {
                 return self.expect_bytes(at, b"]");
             }
@@ -274,7 +275,7 @@ impl Scanner<'_> {
     fn rest_of_string(&self, mut at: usize) -> ScanResult {
         let bytes = self.text.as_bytes();
         loop {
-            at = end_of_plain(bytes, at);
+            at = find_special_byte(bytes, at);
             if self.byte(at) == Some(b'"') {
                 return Ok(at + 1);
             }
@@ -293,20 +294,22 @@ impl Scanner<'_> {
     }
 
     #[inline(always)]
-    fn number(&self, mut at: usize) -> ScanResult {
+    fn scan_number(&self, mut at: usize) -> ScanResult {
         at += usize::from(self.byte(at) == Some(b'-'));
-        at = self.expect_bytes(at, b"0").or_else(|_| self.digits(at))?;
+        at = self
+            .expect_bytes(at, b"0")
+            .or_else(|_| self.scan_digits(at))?;
         if self.byte(at) == Some(b'.') {
-            at = self.digits(at + 1)?;
+            at = self.scan_digits(at + 1)?;
         }
         if matches!(self.byte(at), Some(b'e' | b'E')) {
             let has_sign = matches!(self.byte(at + 1), Some(b'+' | b'-'));
-            at = self.digits(at + 1 + usize::from(has_sign))?;
+            at = self.scan_digits(at + 1 + usize::from(has_sign))?;
         }
         Ok(at)
     }
 
-    fn digits(&self, at: usize) -> ScanResult {
+    fn scan_digits(&self, at: usize) -> ScanResult {
         let mut end = at;
         while matches!(self.byte(end), Some(b'0'..=b'9')) {
             end += 1;
@@ -317,7 +320,7 @@ impl Scanner<'_> {
 
 /// The position of the next quote, backslash or control character, or of the end. Looks at eight bytes at a time.
 #[inline(always)]
-fn end_of_plain(bytes: &[u8], mut at: usize) -> usize {
+fn find_special_byte(bytes: &[u8], mut at: usize) -> usize {
     let splat = |byte: u8| u64::from_le_bytes([byte; 8]);
     // Sets the top bit of the first byte that is below the limit, and of none before it.
     let below = |word: u64, limit: u8| word.wrapping_sub(splat(limit)) & !word & splat(0x80);
@@ -335,10 +338,10 @@ fn end_of_plain(bytes: &[u8], mut at: usize) -> usize {
     at + bytes[at..].iter().take_while(is_plain).count()
 }
 
-/// The text between the quotes of a valid string. Half of a surrogate pair becomes U+FFFD.
+/// Resolves the escapes in the text between the quotes of a valid string. An unpaired surrogate becomes U+FFFD.
 #[inline]
 fn unescape(mut rest: &str) -> Cow<'_, str> {
-    if end_of_plain(rest.as_bytes(), 0) == rest.len() {
+    if find_special_byte(rest.as_bytes(), 0) == rest.len() {
         return rest.into();
     }
     let mut units = Vec::with_capacity(rest.len());

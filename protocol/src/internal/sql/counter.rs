@@ -8,9 +8,11 @@ use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
-/// What the evaluations so far have found at a body path. A path only moves on to a later variant.
+/// What the evaluations so far have found at a path into the JSON body, such as `$.price`. The variants are ordered,
+/// and a path keeps the highest one seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
+    /// No evaluation has read the path.
     NotReached,
     AlwaysNull,
     Found,
@@ -27,21 +29,21 @@ pub struct MismatchCounter {
     /// Each mismatch with the number of messages that had it.
     counts: Vec<(Mismatch, i64)>,
     /// The mismatches of the current message.
-    pending: Vec<Mismatch>,
+    current_mismatches: Vec<Mismatch>,
     /// The presence of each body path, indexed by [`PathId`].
-    fields: Vec<Presence>,
+    path_presence: Vec<Presence>,
     /// Whether any message had the property, in the order of `PropertyNames`.
-    properties: Vec<bool>,
+    is_property_found: Vec<bool>,
 }
 
 impl MismatchCounter {
     /// Prepares for the next message. `tree` is the parsed expression, and `names` are the properties that it refers
     /// to.
     pub(super) fn start_message(&mut self, tree: &Tree, names: &PropertyNames) {
-        self.pending.clear();
-        self.fields
+        self.current_mismatches.clear();
+        self.path_presence
             .resize(tree.paths.nodes.len(), Presence::NotReached);
-        self.properties.resize(names.iter().count(), false);
+        self.is_property_found.resize(names.iter().count(), false);
     }
 
     /// Records a mismatch of the current message. It counts once for each path and type, however many comparisons run
@@ -50,8 +52,9 @@ impl MismatchCounter {
         let is_same = |known: &Mismatch| {
             known.subject == mismatch.subject && known.found.name() == mismatch.found.name()
         };
-        if self.pending.len() < MAX_KINDS && !self.pending.iter().any(is_same) {
-            self.pending.push(mismatch);
+        if self.current_mismatches.len() < MAX_KINDS && !self.current_mismatches.iter().any(is_same)
+        {
+            self.current_mismatches.push(mismatch);
         }
     }
 
@@ -61,7 +64,7 @@ impl MismatchCounter {
         } else {
             Presence::Found
         };
-        self.fields[path] = self.fields[path].max(presence);
+        self.path_presence[path] = self.path_presence[path].max(presence);
     }
 
     /// Counts the current message, after it was evaluated without an error.
@@ -71,14 +74,14 @@ impl MismatchCounter {
         properties: &PropertyLookup<'_, '_>,
     ) {
         self.checked += 1;
-        self.mistyped += i64::from(!self.pending.is_empty());
-        for mismatch in &self.pending {
+        self.mistyped += i64::from(!self.current_mismatches.is_empty());
+        for mismatch in &self.current_mismatches {
             match self.counts.iter_mut().find(|(known, _)| known == mismatch) {
                 Some((_, messages)) => *messages += 1,
                 None => self.counts.push((*mismatch, 1)),
             }
         }
-        for (name, is_found) in names.iter().zip(&mut self.properties) {
+        for (name, is_found) in names.iter().zip(&mut self.is_property_found) {
             *is_found = *is_found || properties.get(name).is_some();
         }
     }
@@ -86,7 +89,7 @@ impl MismatchCounter {
     fn missing_properties(&self, names: &PropertyNames) -> impl Iterator<Item = MismatchCount> {
         names
             .iter()
-            .zip(&self.properties)
+            .zip(&self.is_property_found)
             .filter(|(_, is_found)| self.checked > 0 && !**is_found)
             .map(|(name, _)| MismatchCount::missing_property(name, self.checked))
     }
@@ -122,7 +125,7 @@ impl MismatchCounter {
     pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
         // Leave out a path that is NULL because a value on the way to it has the wrong type, such as an array in place
         // of an object. `report` covers that.
-        let has_step_mismatch = |path: PathId| {
+        let has_mistyped_ancestor = |path: PathId| {
             self.counts
                 .iter()
                 .any(|(mismatch, _)| match mismatch.expected {
@@ -130,8 +133,10 @@ impl MismatchCounter {
                     _ => false,
                 })
         };
-        let fields = (0..self.fields.len())
-            .filter(|path| self.fields[*path] == Presence::AlwaysNull && !has_step_mismatch(*path))
+        let fields = (0..self.path_presence.len())
+            .filter(|path| {
+                self.path_presence[*path] == Presence::AlwaysNull && !has_mistyped_ancestor(*path)
+            })
             .map(|path| {
                 format!(
                     "{} was always missing or null: check its spelling and case",

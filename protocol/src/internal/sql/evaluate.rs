@@ -21,13 +21,15 @@ pub enum EvaluationError {
 
 type EvalResult<T> = Result<T, EvaluationError>;
 
+/// Evaluates `expression` as a condition. `lookup` returns the value of a message property by name.
 pub(super) fn evaluate<'p>(
     expression: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
 ) -> EvalResult<Option<bool>> {
     Ok(match expression {
         Expression::Constant(Constant::Bool(value)) => Some(*value),
-        // NULL is unknown. The parser never lets the other expressions of this arm be a condition.
+        // The constant NULL is unknown. The other cases of this arm cannot occur, because the parser does not accept
+        // them as conditions.
         Expression::Constant(_) | Expression::Property(_) | Expression::Negate(_) => None,
         // These occur only in filters on JSON bodies (`WhereExpression`), never in a selector.
         Expression::Field(_)
@@ -42,11 +44,11 @@ pub(super) fn evaluate<'p>(
         Expression::Not(inner) => evaluate(inner, lookup)?.map(|value| !value),
         Expression::Equal(left, right) => equal(left, right, lookup)?,
         Expression::NotEqual(left, right) => equal(left, right, lookup)?.map(|value| !value),
-        Expression::IsNull(inner) => Some(matches!(value(inner, lookup)?, Value::Null)),
-        Expression::IsNotNull(inner) => Some(!matches!(value(inner, lookup)?, Value::Null)),
+        Expression::IsNull(inner) => Some(matches!(operand_value(inner, lookup)?, Value::Null)),
+        Expression::IsNotNull(inner) => Some(!matches!(operand_value(inner, lookup)?, Value::Null)),
         Expression::Compare(order, left, right) => {
-            let left = value(left, lookup)?;
-            let right = value(right, lookup)?;
+            let left = operand_value(left, lookup)?;
+            let right = operand_value(right, lookup)?;
             compare(left, right)?.map(|ordering| order.holds(ordering))
         }
         Expression::In {
@@ -81,20 +83,20 @@ fn search<'p>(
     if needle.is_empty() {
         return Ok(None);
     }
-    let Value::Text(text) = value(within, lookup)? else {
+    let Value::Text(text) = operand_value(within, lookup)? else {
         return Ok(None);
     };
     Ok(Some(kind.matches(needle, text)))
 }
 
-fn value<'v, 'p: 'v>(
+fn operand_value<'v, 'p: 'v>(
     expression: &'v Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
 ) -> EvalResult<Value<'v>> {
     Ok(match expression {
         Expression::Constant(constant) => constant.value(),
         Expression::Property(name) => lookup(name).map_or(Value::Null, Value::Text),
-        Expression::Negate(inner) => match value(inner, lookup)? {
+        Expression::Negate(inner) => match operand_value(inner, lookup)? {
             Value::Int(n) => Value::Int(n.wrapping_neg()),
             Value::Long(n) => Value::Long(n.wrapping_neg()),
             Value::Double(n) => Value::Double(-n),
@@ -111,64 +113,70 @@ fn equal<'p>(
     right: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
 ) -> EvalResult<Option<bool>> {
-    Ok(match (value(left, lookup)?, value(right, lookup)?) {
-        (Value::Null, Value::Null) => Some(true),
-        (Value::Null, _) => None,
-        (_, Value::Null) => Some(false),
-        (Value::Text(left), Value::Text(right)) => Some(left == right),
-        (Value::Bool(left), Value::Bool(right)) => Some(left == right),
-        (Value::Text(text), Value::Bool(flag)) => Some(text.eq_ignore_ascii_case("true") == flag),
-        (Value::Bool(_), Value::Text(_)) => return Err(EvaluationError::BooleanWithText),
-        (Value::Bool(_), _) | (_, Value::Bool(_)) => Some(false),
-        (left, right) => compare(left, right)?.map(Ordering::is_eq),
-    })
+    Ok(
+        match (operand_value(left, lookup)?, operand_value(right, lookup)?) {
+            (Value::Null, Value::Null) => Some(true),
+            (Value::Null, _) => None,
+            (_, Value::Null) => Some(false),
+            (Value::Text(left), Value::Text(right)) => Some(left == right),
+            (Value::Bool(left), Value::Bool(right)) => Some(left == right),
+            (Value::Text(text), Value::Bool(flag)) => {
+                Some(text.eq_ignore_ascii_case("true") == flag)
+            }
+            (Value::Bool(_), Value::Text(_)) => return Err(EvaluationError::BooleanWithText),
+            (Value::Bool(_), _) | (_, Value::Bool(_)) => Some(false),
+            (left, right) => compare(left, right)?.map(Ordering::is_eq),
+        },
+    )
 }
 
 /// Orders two values numerically; a text is parsed as a number. Returns `None` if either is NULL. The parser has
 /// refused booleans.
 fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     Ok(Some(match (left, right) {
-        (Value::Text(left), Value::Text(right)) => double_order(double(left)?, double(right)?),
-        (Value::Text(text), number) => match number_order(number, text)? {
+        (Value::Text(left), Value::Text(right)) => {
+            compare_doubles(parse_double(left)?, parse_double(right)?)
+        }
+        (Value::Text(text), number) => match compare_number_with_text(number, text)? {
             Some(ordering) => ordering.reverse(),
             None => return Ok(None),
         },
-        (number, Value::Text(text)) => return number_order(number, text),
+        (number, Value::Text(text)) => return compare_number_with_text(number, text),
         (Value::Int(left), Value::Int(right)) => left.cmp(&right),
         (Value::Int(left), Value::Long(right)) => i64::from(left).cmp(&right),
         (Value::Long(left), Value::Int(right)) => left.cmp(&i64::from(right)),
         (Value::Long(left), Value::Long(right)) => left.cmp(&right),
-        (Value::Double(left), Value::Double(right)) => double_order(left, right),
-        (Value::Double(left), Value::Int(right)) => double_order(left, f64::from(right)),
-        (Value::Int(left), Value::Double(right)) => double_order(f64::from(left), right),
-        (Value::Double(left), Value::Long(right)) => double_order(left, right as f64),
-        (Value::Long(left), Value::Double(right)) => double_order(left as f64, right),
+        (Value::Double(left), Value::Double(right)) => compare_doubles(left, right),
+        (Value::Double(left), Value::Int(right)) => compare_doubles(left, f64::from(right)),
+        (Value::Int(left), Value::Double(right)) => compare_doubles(f64::from(left), right),
+        (Value::Double(left), Value::Long(right)) => compare_doubles(left, right as f64),
+        (Value::Long(left), Value::Double(right)) => compare_doubles(left as f64, right),
         _ => return Ok(None),
     }))
 }
 
 /// Compares a number with a text, which is parsed as that number's type.
-fn number_order(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
+fn compare_number_with_text(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
     Ok(match number {
-        Value::Int(n) => {
-            Some(n.cmp(&number::int(text).ok_or(EvaluationError::NotANumber("32-bit integer"))?))
-        }
-        Value::Long(n) => {
-            Some(n.cmp(&number::long(text).ok_or(EvaluationError::NotANumber("64-bit integer"))?))
-        }
-        Value::Double(n) => Some(double_order(n, double(text)?)),
+        Value::Int(n) => Some(
+            n.cmp(&number::parse_int(text).ok_or(EvaluationError::NotANumber("32-bit integer"))?),
+        ),
+        Value::Long(n) => Some(
+            n.cmp(&number::parse_long(text).ok_or(EvaluationError::NotANumber("64-bit integer"))?),
+        ),
+        Value::Double(n) => Some(compare_doubles(n, parse_double(text)?)),
         _ => None,
     })
 }
 
-fn double(text: &str) -> EvalResult<f64> {
-    number::double(text).ok_or(EvaluationError::NotANumber("number"))
+fn parse_double(text: &str) -> EvalResult<f64> {
+    number::parse_double(text).ok_or(EvaluationError::NotANumber("number"))
 }
 
 /// Java's order of doubles: −0.0 below 0.0, NaN equal to itself and above all.
-fn double_order(left: f64, right: f64) -> Ordering {
+fn compare_doubles(left: f64, right: f64) -> Ordering {
     match (left.is_nan(), right.is_nan()) {
         (false, false) => left.total_cmp(&right),
-        (left, right) => left.cmp(&right),
+        (is_left_nan, is_right_nan) => is_left_nan.cmp(&is_right_nan),
     }
 }

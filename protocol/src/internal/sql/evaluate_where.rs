@@ -18,8 +18,9 @@ use super::parser::{CompareOp, Constant, Expression, Function};
 use super::paths::{PathId, Paths, ROOT, Step};
 use super::value::Value;
 
-/// The cost of comparing one array element, charged against the budget of [`MAX_STEPS`].
-const STEPS_PER_COMPARISON: usize = 10;
+/// The work charged for comparing one array element. An evaluation may do at most [`MAX_STEPS`] units of work; these
+/// "steps" are unrelated to the `Step`s of a path.
+const WORK_PER_COMPARISON: usize = 10;
 
 /// `None` is SQL's unknown.
 type Truth = Option<bool>;
@@ -38,11 +39,11 @@ pub(super) struct Evaluation<'e, 'm> {
     pub(super) properties: PropertyLookup<'e, 'm>,
     pub(super) read_document: &'e dyn Fn() -> Result<Document<'m>, UnreadableBody>,
     pub(super) document: OnceCell<Option<Document<'m>>>,
-    /// The first error. With one, the verdict means nothing.
+    /// The first error. If it is set, the result of the evaluation must be ignored.
     pub(super) error: OnceCell<UnreadableBody>,
     /// The work done so far, roughly in bytes scanned. The evaluation fails once this exceeds `MAX_STEPS`.
     pub(super) work_done: Cell<usize>,
-    pub(super) counter: RefCell<&'e mut MismatchCounter>,
+    pub(super) mismatches: RefCell<&'e mut MismatchCounter>,
 }
 
 /// Conditions.
@@ -74,9 +75,7 @@ impl Evaluation<'_, '_> {
                 Some(!self.equals_any(left, [right])?)
             }),
             Expression::Compare(order, left, right) => {
-                self.test_pair(left, right, |left, right| {
-                    self.is_ordered(*order, left, right)
-                })
+                self.test_pair(left, right, |left, right| self.compare(*order, left, right))
             }
             Expression::OneOf {
                 operand,
@@ -107,7 +106,8 @@ impl Evaluation<'_, '_> {
             } => self.test(operand, |operand| {
                 Some(pattern.matches(self.charge_scan(self.searched_text(operand)?)?) != *negated)
             }),
-            // Of these, the parser lets only NULL be a condition of a where expression.
+            // NULL is unknown. The other variants cannot occur here, because the parser does not accept them as
+            // conditions of a where expression.
             Expression::Constant(_)
             | Expression::Property(_)
             | Expression::Field(_)
@@ -155,7 +155,7 @@ impl Evaluation<'_, '_> {
         let values = Vec::from_iter(values);
         self.test(left, |left| {
             // `any_along` has already charged one comparison for this element.
-            self.charge_work((values.len() - 1) * STEPS_PER_COMPARISON)?;
+            self.charge_work((values.len() - 1) * WORK_PER_COMPARISON)?;
             Some(self.equals_any(left, values.iter().copied())? != negated)
         })
     }
@@ -164,8 +164,8 @@ impl Evaluation<'_, '_> {
         let (low, high) = (self.operand(&bounds[0]), self.operand(&bounds[1]));
         self.test(left, |left| {
             let halves = [
-                self.is_ordered(CompareOp::GreaterOrEqual, left, low),
-                self.is_ordered(CompareOp::LessOrEqual, left, high),
+                self.compare(CompareOp::GreaterOrEqual, left, low),
+                self.compare(CompareOp::LessOrEqual, left, high),
             ];
             Some(chain(halves, false)? != negated)
         })
@@ -192,23 +192,23 @@ impl Evaluation<'_, '_> {
         });
         let truth = chain(comparisons, true);
         if !has_comparable && let Some(right) = incomparable {
-            self.record_pair(left, right);
+            self.record_comparison_mismatch(left, right);
         }
         truth
     }
 
-    /// Compares as text only if one side is a text literal or a cast to text, and otherwise as numbers. Between two
-    /// fields, text order would make `"9"` greater than `"10"`.
-    fn is_ordered(&self, order: CompareOp, left: Operand<'_>, right: Operand<'_>) -> Truth {
+    /// Evaluates `<`, `<=`, `>` or `>=`. Compares as text only if one side is a text literal or a cast to text, and
+    /// otherwise as numbers. Two fields are not compared as text, because that would make `"9"` greater than `"10"`.
+    fn compare(&self, operator: CompareOp, left: Operand<'_>, right: Operand<'_>) -> Truth {
         let ordering = if left.expression.is_text() || right.expression.is_text() {
             left.value.text_order(right.value)
         } else {
             left.value.number_order(right.value)
         };
         if ordering.is_none() {
-            self.record_pair(left, right);
+            self.record_comparison_mismatch(left, right);
         }
-        Some(order.holds(ordering?))
+        Some(operator.holds(ordering?))
     }
 
     fn searched_text<'v>(&self, operand: Operand<'v>) -> Option<&'v str> {
@@ -252,7 +252,7 @@ impl<'m> Evaluation<'_, 'm> {
                 // Start at the value just before the first `[*]`.
                 let array = self.field(self.paths.nodes[route[0]].parent, *path);
                 self.any_along(array, route, &|value| {
-                    self.counter.borrow_mut().record_field(*path, value);
+                    self.mismatches.borrow_mut().record_field(*path, value);
                     test(value)
                 })
             }
@@ -268,7 +268,7 @@ impl<'m> Evaluation<'_, 'm> {
         test: &dyn Fn(Value<'_>) -> bool,
     ) -> bool {
         let [next, rest @ ..] = route else {
-            return self.charge_work(STEPS_PER_COMPARISON).is_some() && test(value);
+            return self.charge_work(WORK_PER_COMPARISON).is_some() && test(value);
         };
         let descend = |child: Option<Child<'_>>| {
             let field =
@@ -306,8 +306,8 @@ impl<'m> Evaluation<'_, 'm> {
         }
     }
 
-    /// The value at `path`, which has no `[*]`. `whole_path` is the path as the expression writes it, for mismatch
-    /// hints; `path` is its part before the first `[*]`, if any.
+    /// The value at `path`, which has no `[*]`. It is either `whole_path`, the path as written in the expression, or
+    /// the part of it before the first `[*]`. `whole_path` is used only to report mismatches.
     fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
         let Some(Document { fields, .. }) = self.document() else {
             return Value::Null;
@@ -328,7 +328,7 @@ impl<'m> Evaluation<'_, 'm> {
             }
         }
         let value = fields[path].value();
-        self.counter.borrow_mut().record_field(path, value);
+        self.mismatches.borrow_mut().record_field(path, value);
         value
     }
 
@@ -383,9 +383,9 @@ impl<'m> Evaluation<'_, 'm> {
         self.charge_work(text.len()).map(|()| text)
     }
 
-    fn charge_work(&self, steps: usize) -> Option<()> {
+    fn charge_work(&self, work: usize) -> Option<()> {
         self.work_done
-            .set(self.work_done.get().saturating_add(steps));
+            .set(self.work_done.get().saturating_add(work));
         if self.work_done.get() > MAX_STEPS {
             return self.ok_or_record_error(Err(UnreadableBody::TooManySteps));
         }
@@ -402,12 +402,13 @@ impl<'m> Evaluation<'_, 'm> {
 /// Recording of type mismatches. NULL never counts as a mismatch.
 impl Evaluation<'_, '_> {
     /// Records a mismatch for the operand that the expression's author more likely has to change.
-    fn record_pair(&self, left: Operand<'_>, right: Operand<'_>) {
-        // In order of priority, blame a path or property, an array or object, and a value that is not a number.
+    fn record_comparison_mismatch(&self, left: Operand<'_>, right: Operand<'_>) {
+        // Prefer to blame a path or property. If that is a tie, prefer an array or object, and then a value that is not
+        // a number.
         let blame_rank = |side: Operand<'_>| {
             (
                 side.expression.is_reference(),
-                side.value.is_structure(),
+                side.value.is_array_or_object(),
                 side.value.decimal().is_none(),
             )
         };
@@ -431,7 +432,7 @@ impl Evaluation<'_, '_> {
             _ => None,
         };
         if let (Some(subject), Some(found)) = (subject, Type::of(operand.value)) {
-            self.counter.borrow_mut().record(Mismatch {
+            self.mismatches.borrow_mut().record(Mismatch {
                 subject,
                 found,
                 expected,
@@ -439,7 +440,8 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// The step to `next` does not fit the type of `value`.
+    /// Records that the path step to `next` does not fit the type of `value`, such as a member name applied to an
+    /// array.
     fn record_step_mismatch(&self, value: Value<'_>, next: PathId, whole_path: PathId) {
         let expression = &Expression::Field(self.paths.nodes[next].parent);
         self.record_mismatch(

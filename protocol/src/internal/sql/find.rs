@@ -8,7 +8,7 @@ use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 use memchr::memchr;
 use memchr::memmem::Finder;
 
-/// How many values are remembered while one message is evaluated.
+/// The values of the first this many property names are cached while one message is evaluated.
 const MAX_CACHED: usize = 8;
 
 /// One property, ready to be searched for.
@@ -66,10 +66,11 @@ pub(super) struct PropertyLookup<'n, 't> {
 }
 
 impl<'t> PropertyLookup<'_, 't> {
-    /// The value of a property, by the rules of [`crate::properties::Properties`].
+    /// The value of a property, or `None` if it is absent or the selector does not refer to it. As in
+    /// [`crate::properties::Properties`], the last non-empty value of a repeated name wins.
     pub(super) fn get(&self, name: &str) -> Option<&'t str> {
         // A linear search is quicker for a few names.
-        let at = if self.names.len() <= MAX_CACHED {
+        let index = if self.names.len() <= MAX_CACHED {
             self.names
                 .iter()
                 .position(|property| *property.name == *name)?
@@ -79,10 +80,10 @@ impl<'t> PropertyLookup<'_, 't> {
                 .ok()?
         };
         let search = || {
-            let value = self.names.get(at)?.last_value(self.text)?;
+            let value = self.names.get(index)?.last_value(self.text)?;
             std::str::from_utf8(value).ok()
         };
-        match self.cached.get(at) {
+        match self.cached.get(index) {
             Some(cached) => *cached.get_or_init(search),
             None => search(),
         }

@@ -7,9 +7,11 @@ use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// A consumer's SQL92 subscription, exactly as in RocketMQ: properties, and Java's numbers.
+    /// A consumer's SQL92 subscription, exactly as in RocketMQ. It refers only to message properties, and its numbers
+    /// are Java's `int`, `parse_long` and `parse_double`.
     Subscription,
-    /// mini-MQ's where expression: properties, paths into a JSON body, and exact numbers.
+    /// mini-MQ's extension, used by `--where`. It may also refer to paths into a JSON body, and its numbers are exact
+    /// decimals.
     Where,
 }
 
@@ -52,7 +54,7 @@ const KEYWORDS: [(&str, Keyword); 9] = [
     ("IS", Keyword::Is),
 ];
 
-/// Each `[*]` in a path is another pass over that part of the body.
+/// Limit of `[*]` steps in a path, because each costs another pass over part of the body.
 const MAX_WILDCARDS: usize = 8;
 const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
 
@@ -141,7 +143,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    fn take(&mut self, expected: char) -> bool {
+    fn consume(&mut self, expected: char) -> bool {
         let is_next = self.rest().starts_with(expected);
         if is_next {
             self.at += expected.len_utf8();
@@ -163,11 +165,12 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// A text between two of these quotes. A quote inside it is doubled.
+    /// Reads a string that is enclosed in `quote`. A doubled quote inside it stands for one quote, so the string is
+    /// read as adjacent quoted pieces.
     fn quoted(&mut self, quote: char) -> Result<String, SelectorError> {
         let at = self.at;
         let mut pieces = Vec::new();
-        while self.take(quote) {
+        while self.consume(quote) {
             let (piece, _) = self
                 .rest()
                 .split_once(quote)
@@ -196,14 +199,14 @@ impl<'t> Lexer<'t> {
                 at: self.at,
             });
         }
-        self.take('$');
+        self.consume('$');
         let mut steps = Vec::new();
         loop {
-            if self.take('.') {
+            if self.consume('.') {
                 steps.push(self.quoted_member_or(Self::member)?);
-            } else if self.take('[') {
+            } else if self.consume('[') {
                 steps.push(self.quoted_member_or(Self::element)?);
-                if !self.take(']') {
+                if !self.consume(']') {
                     return Err(self.unexpected("]"));
                 }
             } else if steps.iter().filter(|step| **step == Step::Wildcard).count() > MAX_WILDCARDS {
@@ -253,7 +256,7 @@ impl<'t> Lexer<'t> {
     }
 
     fn element(&mut self) -> Result<Step, SelectorError> {
-        if self.take('*') {
+        if self.consume('*') {
             return Ok(Step::Wildcard);
         }
         let digits = self.peek_while(|c| c.is_ascii_digit());
@@ -270,7 +273,7 @@ impl<'t> Lexer<'t> {
             let trimmed = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
             self.at += rest.len() - trimmed.len();
             let skip = if trimmed.starts_with("--") {
-                // Without a line end this is no comment but two minus signs.
+                // `--` starts a comment only if a line break follows somewhere. Otherwise it is two minus signs.
                 trimmed.find(['\n', '\r']).map(|end| end + 1)
             } else if let Some(inside) = trimmed.strip_prefix("/*") {
                 let end = inside.find("*/").ok_or(SelectorError::Unterminated {
@@ -289,7 +292,7 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// Whether RFC 9535 would read a backslash in this name as the start of an escape.
+/// Whether JSONPath (RFC 9535) would read a backslash in this name as the start of an escape.
 fn has_escape(name: &str) -> bool {
     name.split('\\').skip(1).any(|after| {
         after.is_empty() || after.starts_with(['b', 'f', 'n', 'r', 't', 'u', '/', '\'', '"'])
@@ -304,6 +307,7 @@ fn is_name_part(c: char) -> bool {
     is_name_start(c) || c.is_ascii_digit()
 }
 
+/// Reads the keyword or name at the start of `rest`, and returns its token and length.
 fn word(rest: &str) -> (Token, usize) {
     let length = rest.find(|c: char| !is_name_part(c)).unwrap_or(rest.len());
     let name = &rest[..length];
@@ -354,19 +358,19 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
     }
     if has_point || end > mantissa_end {
         // Like RocketMQ, refuse a float that is infinite or zero.
-        let value = number::double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);
+        let value = number::parse_double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);
         return value
             .map(|v| (Token::Double(v), end))
             .ok_or_else(|| out_of_range(end));
     }
 
-    // An integer with a leading zero is the zero alone; what follows it is the next token.
+    // An integer that starts with 0 ends there: `012` gives the tokens `0` and `12`.
     let length = if byte(0) == Some(b'0') {
         1
     } else {
         integer_end
     };
-    let value = number::long(&rest[..length]).ok_or_else(|| out_of_range(length))?;
+    let value = number::parse_long(&rest[..length]).ok_or_else(|| out_of_range(length))?;
     let suffix = usize::from(matches!(byte(length), Some(b'l' | b'L')));
     let token = i32::try_from(value).map_or(Token::Long(value), Token::Int);
     Ok((token, length + suffix))

@@ -9,7 +9,7 @@ use super::parser::Function;
 use super::paths::{PathId, Paths, Step};
 use super::value::Value;
 
-/// The body path or property whose value has the wrong type.
+/// What has the wrong type: a path into the message's JSON body, such as `$.total`, or a message property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
     Path(PathId),
@@ -58,9 +58,10 @@ impl Type {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
     ComparableWith(Type),
+    /// A text, as needed by a text search such as `LIKE`.
     Searchable,
     ArgumentOf(Function),
-    /// An object or array, so that `whole_path` can continue with the step `next`.
+    /// An object or array. The value is at a prefix of `whole_path`, and `next` is the prefix that is one step longer.
     ParentOf {
         next: PathId,
         whole_path: PathId,
@@ -110,8 +111,8 @@ impl Mismatch {
         }
     }
 
-    /// The hint for a path that cannot be followed: `whole_path` continues after `path` with `step` (a member name or
-    /// an index), which the value at `path` cannot have.
+    /// The hint for a path that cannot be followed to its end. For example, if `whole_path` is `$.items.price` and
+    /// `$.items` is an array, then `path` is `$.items` and `step` is `.price`.
     fn step_mismatch_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
         let rest = &whole_path[path.len()..];
         let means_length = matches!(rest, ".length" | ".size" | ".count");

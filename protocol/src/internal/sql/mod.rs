@@ -1,6 +1,6 @@
-//! SQL92 expressions, in two dialects with one parser. A [`Selector`] is a consumer's subscription, as RocketMQ's
-//! broker reads and evaluates it (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] also has paths into a JSON body, and
-//! exact numbers.
+//! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] is a consumer's
+//! subscription: it tests message properties as RocketMQ's broker does (`SelectorParser` of RocketMQ 4.9.8). A
+//! [`WhereExpression`] can also test fields of a JSON body, and compares numbers without rounding.
 //!
 //! - `lexer` and `parser` turn the text into a checked expression tree.
 //! - `evaluate` runs a selector, and `evaluate_where` runs a where expression.
@@ -36,8 +36,8 @@ pub use evaluate::EvaluationError;
 pub use report::{MismatchCount, MismatchReport};
 pub use where_expression::{DEFAULT_MAX_BODY, MAX_WHERE_LENGTH, WhereExpression};
 
-/// A rough upper bound on the memory of the selector compiled from `text`. Each property name gets a searcher of a few
-/// hundred bytes.
+/// A rough upper bound on the memory of the selector compiled from `text`. The factor is high because each property
+/// name in the text gets a precomputed substring searcher of a few hundred bytes.
 pub fn compiled_bytes(text: &str) -> usize {
     text.len().min(MAX_LENGTH) * 32
 }
@@ -58,8 +58,8 @@ impl PartialEq for Selector {
 }
 
 impl Selector {
-    /// Compiles `text`. Text after a complete selector is refused (`a = 1 LIKE 'x'`, `a = 1 adn b = 2`). RocketMQ's
-    /// `SelectorParser` ignores it, so that a typing error lets wrong messages pass.
+    /// Compiles `text`. Trailing text after a complete expression is an error, as in the mistyped `a = 1 adn b = 2`.
+    /// RocketMQ's `SelectorParser` ignores such text, and so lets wrong messages pass.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_LENGTH {
             return Err(SelectorError::TooLong(text.len()));

@@ -12,7 +12,7 @@ const UNICODE_ZEROS: [u32; 36] = [
 /// A number with at most this many digits always fits an `i64`.
 const MAX_SAFE_DIGITS: usize = 18;
 
-fn digit(c: char) -> Option<i64> {
+fn digit_value(c: char) -> Option<i64> {
     if let Some(d) = c.to_digit(10) {
         return Some(i64::from(d));
     }
@@ -24,7 +24,7 @@ fn digit(c: char) -> Option<i64> {
 }
 
 /// A 64-bit decimal: optional sign, then digits only.
-pub(super) fn long(text: &str) -> Option<i64> {
+pub(super) fn parse_long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -44,7 +44,7 @@ pub(super) fn long(text: &str) -> Option<i64> {
     }
     // A negative number is accumulated below zero, so that `i64::MIN` fits.
     digits.chars().try_fold(0i64, |sum, c| {
-        let d = digit(c)?;
+        let d = digit_value(c)?;
         let tens = sum.checked_mul(10)?;
         if negative {
             tens.checked_sub(d)
@@ -55,12 +55,12 @@ pub(super) fn long(text: &str) -> Option<i64> {
 }
 
 /// A 32-bit decimal.
-pub(super) fn int(text: &str) -> Option<i32> {
-    long(text).and_then(|n| i32::try_from(n).ok())
+pub(super) fn parse_int(text: &str) -> Option<i32> {
+    parse_long(text).and_then(|n| i32::try_from(n).ok())
 }
 
 /// A double: blanks around it, sign, `NaN`, `Infinity`, decimal or hexadecimal digits, a trailing `d` or `f`.
-pub(super) fn double(text: &str) -> Option<f64> {
+pub(super) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c: char| c <= ' ');
     let (negative, rest) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -89,13 +89,13 @@ fn decimal_magnitude(body: &str) -> Option<f64> {
         None => (body, None),
     };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());
-    if whole.len() + fraction.len() == 0 || !digits(whole) || !digits(fraction) {
+    let is_all_digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());
+    if whole.len() + fraction.len() == 0 || !is_all_digits(whole) || !is_all_digits(fraction) {
         return None;
     }
     if let Some(exponent) = exponent {
         let unsigned = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
-        if unsigned.is_empty() || !digits(unsigned) {
+        if unsigned.is_empty() || !is_all_digits(unsigned) {
             return None;
         }
     }
@@ -183,14 +183,14 @@ mod tests {
 
     #[test]
     fn integers_are_read_as_in_java() {
-        assert_eq!(int("+5"), Some(5));
-        assert_eq!(int("-2147483648"), Some(i32::MIN));
-        assert_eq!(int("2147483648"), None);
-        assert_eq!(long("-9223372036854775808"), Some(i64::MIN));
-        assert_eq!(long("9223372036854775808"), None);
-        assert_eq!(long("１２"), Some(12));
+        assert_eq!(parse_int("+5"), Some(5));
+        assert_eq!(parse_int("-2147483648"), Some(i32::MIN));
+        assert_eq!(parse_int("2147483648"), None);
+        assert_eq!(parse_long("-9223372036854775808"), Some(i64::MIN));
+        assert_eq!(parse_long("9223372036854775808"), None);
+        assert_eq!(parse_long("１２"), Some(12));
         for bad in ["", "+", "-", " 5", "5 ", "5.0", "+-5", "0x5", "中"] {
-            assert_eq!(long(bad), None, "{bad}");
+            assert_eq!(parse_long(bad), None, "{bad}");
         }
     }
 
@@ -214,9 +214,9 @@ mod tests {
             ("0x1.8p-9223372036854775808", 0.0),
             ("1e400", f64::INFINITY),
         ] {
-            assert_eq!(double(text), Some(value), "{text}");
+            assert_eq!(parse_double(text), Some(value), "{text}");
         }
-        assert!(double("NaN").unwrap().is_nan());
+        assert!(parse_double("NaN").unwrap().is_nan());
         for bad in [
             "",
             "inf",
@@ -232,7 +232,7 @@ mod tests {
             "--1",
             "Infinityd",
         ] {
-            assert_eq!(double(bad), None, "{bad}");
+            assert_eq!(parse_double(bad), None, "{bad}");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! A recursive-descent parser for SQL message filters, with the grammar and compile-time checks of `SelectorParser` in
 //! RocketMQ 4.9.8, plus CONTAINS, STARTSWITH and ENDSWITH from 5.x.
 //!
-//! It parses two dialects: selectors (consumers' subscriptions, over properties), and where expressions, which can also
-//! refer to a JSON body. Chains of AND and OR are flat, so that a long expression does not nest.
+//! It parses two dialects. A *selector* (`Dialect::Subscription`) is a consumer's filter on message properties.
+//! A *where expression* (`Dialect::Where`) can also have *paths* into a JSON body. A chain of ANDs or ORs becomes one
+//! flat node, so that a long expression does not nest.
 //!
 //! Each precedence level is a method of `Parser`. From the loosest: `or`, `and`, `equality` (`=`, `<>`, IS NULL),
 //! `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods for syntax that only where
@@ -23,7 +24,8 @@ mod where_syntax;
 const MAX_INLINE_DEPTH: usize = 32;
 /// Stack size of the thread that parses more deeply nested expressions, in bytes.
 const DEEP_STACK_SIZE: usize = 32 * 1024 * 1024;
-/// Deepest nesting on the left of BETWEEN. That side is copied, so each BETWEEN inside it doubles the size.
+/// Maximum depth of the left operand of BETWEEN. `x BETWEEN a AND b` is rewritten with two copies of `x`, so nested
+/// BETWEENs would grow exponentially.
 const MAX_COPIED_DEPTH: usize = 8;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -97,8 +99,8 @@ impl SearchKind {
     }
 }
 
-/// These words are not reserved, so properties can have such names. That is unambiguous, because a name never appears
-/// in the position of an operator.
+/// The substring operators. They are not reserved words, so properties can have these names. That is unambiguous,
+/// because a name never appears in the position of an operator.
 const SEARCH_OPERATORS: [(&str, SearchKind); 3] = [
     ("CONTAINS", SearchKind::Anywhere),
     ("STARTSWITH", SearchKind::Start),
@@ -134,8 +136,8 @@ pub(super) enum Expression {
     // The remaining variants occur only in where expressions.
     /// A path into the JSON body without `[*]`, such as `$.order.total`.
     Field(PathId),
-    /// A path with the wildcard `[*]`. `route` lists the path's prefixes, from the one that ends at the first `[*]` to
-    /// the whole path.
+    /// A path with the wildcard `[*]`. `route` lists the path's prefixes from the first `[*]` on: for
+    /// `$.items[*].price`, these are `$.items[*]` and `$.items[*].price`.
     Elements {
         path: PathId,
         route: Vec<PathId>,
@@ -234,7 +236,7 @@ impl Expression {
     }
 }
 
-/// An expression with the number of levels below it.
+/// An expression with the depth of its tree. A leaf has depth 1.
 struct Node {
     expression: Expression,
     depth: usize,
@@ -364,6 +366,7 @@ fn parse_inline(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
 struct Parser<'t> {
     lexer: Lexer<'t>,
     token: Token,
+    /// The byte position of `token` in the text.
     at: usize,
     nesting: usize,
     paths: Paths,
@@ -386,13 +389,14 @@ impl Parser<'_> {
         Ok(found)
     }
 
-    /// Whether only ignorable text is left. The lexer returns a `--` comment without a line end as two minus signs.
+    /// Whether only ignorable text is left: a number suffix, or a final `--` comment. The lexer skips a comment only if
+    /// a line break ends it.
     fn is_at_end(&self) -> bool {
         let rest = self.lexer.text.get(self.at..).unwrap_or("");
         self.token == Token::End || rest.starts_with("--") || self.is_number_suffix(rest)
     }
 
-    /// `f` or `d` directly after the last number, as Java writes them. RocketMQ ignores them.
+    /// Whether `rest` is just a Java suffix on the last number, as in `price > 1.5f`. RocketMQ ignores it.
     fn is_number_suffix(&self, rest: &str) -> bool {
         let before = self.lexer.text.as_bytes().get(self.at.wrapping_sub(1));
         self.lexer.dialect == Dialect::Subscription
@@ -568,17 +572,17 @@ impl Parser<'_> {
     fn comparison(&mut self) -> Parsed {
         let mut left = self.unary()?;
         loop {
-            let order = match self.token {
+            let operator = match self.token {
                 Token::Symbol(">") => Some(CompareOp::Greater),
                 Token::Symbol(">=") => Some(CompareOp::GreaterOrEqual),
                 Token::Symbol("<") => Some(CompareOp::Less),
                 Token::Symbol("<=") => Some(CompareOp::LessOrEqual),
                 _ => None,
             };
-            left = if let Some(order) = order {
+            left = if let Some(operator) = operator {
                 self.advance()?;
                 let right = self.unary()?;
-                self.compare_node(order, left, right)?
+                self.compare_node(operator, left, right)?
             } else {
                 let negated = self.take_keyword(Keyword::Not)?;
                 if self.take_keyword(Keyword::Between)? {
@@ -588,7 +592,7 @@ impl Parser<'_> {
                 } else if let Some(kind) = self.search_operator() {
                     self.search(left, kind, negated)?
                 } else if self.lexer.dialect == Dialect::Where && self.take_word("LIKE")? {
-                    self.like(left, negated)?
+                    self.parse_like(left, negated)?
                 } else if negated {
                     return Err(self.unexpected(match self.lexer.dialect {
                         Dialect::Subscription => {
@@ -621,11 +625,15 @@ impl Parser<'_> {
         self.check_comparable(left, right)
     }
 
-    fn compare_node(&self, order: CompareOp, left: Node, right: Node) -> Parsed {
+    fn compare_node(&self, operator: CompareOp, left: Node, right: Node) -> Parsed {
         self.check_ordered(&left, &right)?;
         let child_depth = left.depth.max(right.depth);
         self.node(
-            Expression::Compare(order, Box::new(left.expression), Box::new(right.expression)),
+            Expression::Compare(
+                operator,
+                Box::new(left.expression),
+                Box::new(right.expression),
+            ),
             child_depth,
         )
     }
@@ -644,7 +652,8 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // `value` is copied below, so its depth is limited. Only a condition can be this deep, hence the message.
+        // `value` is copied below, so its depth is limited. The error speaks of a condition, because a numeric operand
+        // is never this deep.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }
@@ -681,7 +690,7 @@ impl Parser<'_> {
     fn in_list(&mut self, left: Node, negated: bool) -> Parsed {
         self.expect(Token::Symbol("("), "( behind IN")?;
         if self.lexer.dialect == Dialect::Where {
-            return self.one_of(left, negated);
+            return self.parse_in_list(left, negated);
         }
         let mut values = Vec::new();
         loop {
@@ -755,13 +764,16 @@ impl Parser<'_> {
             match self.require_condition(inner)? {
                 // NOT NOT x is x in three-valued logic too.
                 Node {
-                    expression: Expression::Not(twice),
+                    expression: Expression::Not(operand),
                     depth,
                 } => Ok(Node {
-                    expression: *twice,
+                    expression: *operand,
                     depth: depth - 1,
                 }),
-                once => self.node(Expression::Not(Box::new(once.expression)), once.depth),
+                condition => self.node(
+                    Expression::Not(Box::new(condition.expression)),
+                    condition.depth,
+                ),
             }
         } else {
             self.primary()
@@ -805,13 +817,13 @@ impl Parser<'_> {
                 let name = name.clone();
                 self.advance()?;
                 if self.lexer.dialect == Dialect::Where && self.token == Token::Symbol("(") {
-                    return self.call(&name);
+                    return self.parse_call(&name);
                 }
                 return Ok(Node::leaf(Expression::Property(name)));
             }
             Token::Path(steps) => {
                 let path = self.paths.add(steps);
-                let field = match self.paths.route_from_wildcard(path) {
+                let field = match self.paths.nodes_from_wildcard(path) {
                     Some(route) => Expression::Elements { path, route },
                     None => Expression::Field(path),
                 };

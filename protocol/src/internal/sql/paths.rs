@@ -83,50 +83,51 @@ impl Paths {
             .fold(ROOT, |parent, step| self.add_step(parent, step))
     }
 
-    /// The paths on the way from the root to `path`, without the root.
-    fn route(&self, mut path: PathId) -> Vec<PathId> {
-        let mut route = Vec::new();
+    /// The nodes from the root down to `path`, excluding the root and including `path`.
+    fn nodes_from_root(&self, mut path: PathId) -> Vec<PathId> {
+        let mut chain = Vec::new();
         while path != ROOT {
-            route.push(path);
+            chain.push(path);
             path = self.nodes[path].parent;
         }
-        route.reverse();
-        route
+        chain.reverse();
+        chain
     }
 
-    /// The paths on the way from the first `[*]` to `path`. `None` if it has no `[*]`.
-    pub(super) fn route_from_wildcard(&self, path: PathId) -> Option<Vec<PathId>> {
-        let mut route = self.route(path);
-        let first = route
+    /// The nodes from the first `[*]` down to `path`, both included. `None` if the path has no `[*]`.
+    pub(super) fn nodes_from_wildcard(&self, path: PathId) -> Option<Vec<PathId>> {
+        let mut chain = self.nodes_from_root(path);
+        let first = chain
             .iter()
             .position(|id| self.nodes[*id].step == Some(Step::Wildcard))?;
-        Some(route.split_off(first))
+        Some(chain.split_off(first))
     }
 
     /// The path as an expression would write it.
     pub(super) fn text(&self, path: PathId) -> String {
         let steps = self
-            .route(path)
+            .nodes_from_root(path)
             .into_iter()
             .flat_map(|id| &self.nodes[id].step);
         format!("${}", String::from_iter(steps.map(Step::to_string)))
     }
 
+    /// Returns the child of `parent` for `step`, creating it if necessary.
     fn add_step(&mut self, parent: PathId, step: &Step) -> PathId {
-        let new = self.nodes.len();
+        let new_id = self.nodes.len();
         let node = &mut self.nodes[parent];
         match step {
             Step::Wildcard => match node.wildcard {
                 Some(known) => return known,
-                None => node.wildcard = Some(new),
+                None => node.wildcard = Some(new_id),
             },
             Step::Member(name) => match node.search_member(name) {
                 Ok(at) => return node.members[at].1,
-                Err(at) => node.members.insert(at, (name.clone(), new)),
+                Err(at) => node.members.insert(at, (name.clone(), new_id)),
             },
             Step::Element(index) => match node.search_element(*index) {
                 Ok(at) => return node.elements[at].1,
-                Err(at) => node.elements.insert(at, (*index, new)),
+                Err(at) => node.elements.insert(at, (*index, new_id)),
             },
         }
         self.nodes.push(PathNode {
@@ -134,6 +135,6 @@ impl Paths {
             step: Some(step.clone()),
             ..PathNode::default()
         });
-        new
+        new_id
     }
 }

@@ -1,5 +1,6 @@
 //! The report on a SQL filter's mismatches: values of the wrong type, and properties that no message has. Both suggest
-//! a mistake in the expression. Filter servers send the report to brokers, and brokers to admin tools.
+//! a mistake in the expression. Mismatches with the same path, type and hint are counted as one *kind*. Filter servers
+//! send the report to brokers, and brokers to admin tools.
 
 use std::cmp::Reverse;
 
@@ -22,9 +23,9 @@ body! {
         hint: String = "hint";
         /// The number of messages.
         messages: i64 = "messages";
-        /// A path, or a property's name.
+        /// A path into the JSON body, such as `$.price`, or a property's name.
         path: String = "path";
-        /// `text`, `number`, `boolean`, `array`, `object` or `missing`.
+        /// The type that was found: `text`, `number`, `boolean`, `array`, `object` or `missing`.
         found: String = "type";
     }
 }
@@ -73,7 +74,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct MismatchReport: Standard {
-        /// Messages that the expression kept or dropped.
+        /// The number of messages that were evaluated without an error.
         checked: i64 = "checked";
         /// The counts by kind, most frequent first.
         kinds: Vec<MismatchCount> = "kinds";
@@ -83,7 +84,8 @@ body! {
 }
 
 impl MismatchReport {
-    /// The header field of a filter server's answer to `JUDGE_MESSAGES` that holds the report on that batch, as JSON.
+    /// The header field that carries the report as JSON, when a filter server answers a broker's request to filter a
+    /// batch (`JUDGE_MESSAGES`).
     pub const FIELD: &str = "mismatches";
 
     /// Merges in a report that covers other messages.
@@ -95,7 +97,10 @@ impl MismatchReport {
 
     pub(super) fn add_kinds(&mut self, kinds: impl Iterator<Item = MismatchCount>) {
         for mut new in kinds {
-            (new.path, new.hint) = (short_line(&new.path), short_line(&new.hint));
+            (new.path, new.hint) = (
+                truncate_to_one_line(&new.path),
+                truncate_to_one_line(&new.hint),
+            );
             let known = self.kinds.iter_mut().find(|known| {
                 known.path == new.path && known.found == new.found && known.hint == new.hint
             });
@@ -104,7 +109,7 @@ impl MismatchReport {
                 None => self.kinds.push(new),
             }
         }
-        // If at least one message has the property, it is optional rather than misspelt.
+        // Report a missing property only if every message lacks it. Otherwise it is optional rather than misspelt.
         self.kinds
             .retain(|kind| !kind.is_missing_property() || kind.messages == self.checked);
         self.kinds.sort_by_key(|kind| Reverse(kind.messages));
@@ -117,7 +122,7 @@ impl MismatchReport {
     }
 }
 
-fn short_line(text: &str) -> String {
+fn truncate_to_one_line(text: &str) -> String {
     text.char_indices()
         .take_while(|(at, _)| *at < MAX_TEXT_BYTES)
         .map(|(_, c)| if c.is_control() { ' ' } else { c })

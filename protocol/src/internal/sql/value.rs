@@ -1,5 +1,6 @@
-//! The runtime values of SQL message filters, for both dialects: RocketMQ's subscriptions over properties, and where
-//! expressions, which can also read a JSON body.
+//! The runtime values of SQL message filters, and their comparisons. There are two dialects. A *subscription* is
+//! RocketMQ's SQL92 filter on message properties. A *where expression* is mini-MQ's extension, which can also read a
+//! JSON body.
 
 use std::cmp::Ordering;
 
@@ -10,12 +11,12 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
-    /// In a where expression, the result of LENGTH.
+    /// A 64-bit integer. In a where expression, only the function `LENGTH` produces one.
     Long(i64),
-    // Only in subscriptions, which have Java's numbers.
+    // `Int` and `Double` occur only in subscriptions, which use Java's number types.
     Int(i32),
     Double(f64),
-    // Only in where expressions.
+    // The remaining variants occur only in where expressions.
     Decimal(Decimal<'v>),
     /// A message property. Its text is converted to the type that it is compared with.
     Property(&'v str),
@@ -25,7 +26,7 @@ pub(super) enum Value<'v> {
     Object(&'v str),
 }
 
-/// The comparisons of where expressions. Each returns `None` for NULL, and for types that do not fit.
+/// The comparisons of where expressions. They return `None` for NULL, and for types that cannot be compared.
 impl<'v> Value<'v> {
     pub(super) fn equals(self, other: Self) -> Option<bool> {
         match (self, other) {
@@ -38,12 +39,13 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The result of `=` when [`Self::equals`] returns `None`. Here, `None` is SQL's unknown.
+    /// The fallback result of `=` for operands that [`Self::equals`] cannot compare. Here, `None` is SQL's unknown.
     pub(super) fn equals_across_types(self, other: Self) -> Option<bool> {
         match (self, other) {
             (Self::Null, _) | (_, Self::Null) => None,
-            _ if self.is_structure() && other.is_structure() => None,
-            // As in a subscription, any property but `true` is false.
+            _ if self.is_array_or_object() && other.is_array_or_object() => None,
+            // The property is neither "true" nor "false", or `equals` would have compared it. As in a subscription, it
+            // counts as false.
             (Self::Property(_), Self::Bool(flag)) | (Self::Bool(flag), Self::Property(_)) => {
                 Some(!flag)
             }
@@ -54,9 +56,9 @@ impl<'v> Value<'v> {
     pub(super) fn number_order(self, other: Self) -> Option<Ordering> {
         match (self, other) {
             // Compare an integer by converting it to a `Decimal`, which is made from text.
-            (Self::Long(length), _) => {
+            (Self::Long(integer), _) => {
                 let mut digits = itoa::Buffer::new();
-                Value::Decimal(Decimal::parse(digits.format(length))?).number_order(other)
+                Value::Decimal(Decimal::parse(digits.format(integer))?).number_order(other)
             }
             (_, Self::Long(_)) => other.number_order(self).map(Ordering::reverse),
             _ => Some(self.decimal()?.compare(other.decimal()?)),
@@ -96,7 +98,7 @@ impl<'v> Value<'v> {
         matches!(self, Self::Null)
     }
 
-    pub(super) fn is_structure(self) -> bool {
+    pub(super) fn is_array_or_object(self) -> bool {
         matches!(self, Self::Array(_) | Self::Object(_))
     }
 }

@@ -1,5 +1,5 @@
 //! Where expressions: SQL filters over a message's JSON body and properties, such as `$.total > 100`. An operator
-//! attaches one to a consumer group and topic, and a filter server evaluates it.
+//! attaches one to a consumer group and topic, and a filter server (a process beside the broker) evaluates it.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -13,11 +13,11 @@ use super::parser::{Tree, parse};
 use super::report::MismatchReport;
 use crate::MessageView;
 
-/// The maximum length of an expression, in bytes. The text must fit in a stored filter parameter, and its length bounds
-/// the work per message.
+/// The maximum length of an expression, in bytes. Brokers store the text as a filter parameter, whose length is
+/// limited. This also bounds the work per message.
 pub const MAX_WHERE_LENGTH: usize = 4000;
 
-/// Largest body that a filter reads after decompression, in bytes, unless its filter server has another `maxMessageSize`.
+/// The default limit on a message body after decompression, in bytes. A filter server's `maxMessageSize` overrides it.
 pub const DEFAULT_MAX_BODY: usize = 4 << 20;
 
 /// A compiled where expression.
@@ -29,7 +29,8 @@ pub struct WhereExpression {
 }
 
 impl WhereExpression {
-    /// Compiles a new expression. An escape in a quoted name is refused, because a filter server of 0.1.5 would take it literally.
+    /// Compiles a new expression. Rejects backslash escapes in quoted names, because filter servers of release 0.1.5
+    /// would read the backslash literally.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
@@ -41,8 +42,8 @@ impl WhereExpression {
         }
     }
 
-    /// Compiles a stored expression, which an earlier release may have accepted. A backslash in a name is taken
-    /// literally.
+    /// Compiles an expression that is already attached. Unlike `parse`, it allows a backslash in a quoted name and
+    /// reads it literally, since an earlier release may have accepted the expression.
     pub fn parse_attached(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_WHERE_LENGTH {
             return Err(SelectorError::Semantic {
@@ -63,13 +64,13 @@ impl WhereExpression {
         &self.text
     }
 
-    /// Whether the expression has a path into the body.
+    /// Whether the expression refers to the JSON body, as `$.total` does.
     pub fn reads_bodies(&self) -> bool {
         !self.tree.paths.nodes.is_empty()
     }
 
-    /// Whether the expression is true for the message. The body is read only when a path is reached, and is
-    /// decompressed up to `max_body` bytes.
+    /// Whether the expression is true for the message. The body is parsed only if the evaluation needs it, and is
+    /// decompressed up to `max_body` bytes. `counter` collects type mismatches and missing fields across messages.
     pub fn keeps(
         &self,
         message: &MessageView,
@@ -91,14 +92,14 @@ impl WhereExpression {
             document: OnceCell::new(),
             error: OnceCell::new(),
             work_done: Cell::new(0),
-            counter: RefCell::new(counter),
+            mismatches: RefCell::new(counter),
         };
         let is_kept = evaluation.is_true(&self.tree.root);
         if let Some(error) = evaluation.error.into_inner() {
             return Err(error);
         }
         evaluation
-            .counter
+            .mismatches
             .into_inner()
             .finish_message(&self.names, &evaluation.properties);
         Ok(is_kept)
@@ -109,8 +110,8 @@ impl WhereExpression {
         counter.report(&self.tree, &self.names)
     }
 
-    /// Describes each body field or optional property that was never found. Such a name may be misspelt, or merely
-    /// rare.
+    /// Describes each body field or optional property of the expression that none of the messages counted in `counter`
+    /// had. Such a name may be misspelt, or merely rare.
     pub fn never_found(&self, counter: &MismatchCounter) -> Vec<String> {
         counter.never_found(&self.tree, &self.names)
     }

@@ -1,5 +1,9 @@
-//! Parses the syntax that only where expressions (SQL filters on a message's JSON body) have: CAST, LENGTH, LIKE, and
-//! the extended forms of IN and BETWEEN. The added words are not reserved, so properties can have such names.
+//! The part of the SQL parser for *where expressions*, which filter on a message's JSON body. They extend RocketMQ's
+//! SQL92 selectors with CAST, LENGTH, LIKE, and more general forms of IN and BETWEEN. These extra keywords are not
+//! reserved, so properties can have such names.
+//!
+//! A *path* names a field of the body; the wildcard `[*]` in a path stands for every element of an array. A *reference*
+//! is a path or a property name. A `Node` is an expression with the depth of its tree, which is limited.
 
 use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
 
@@ -16,7 +20,7 @@ const CAST_TYPES: [(&str, Function); 8] = [
 ];
 
 impl Parser<'_> {
-    /// Consumes the current token if it is `word`, in any case. Returns whether it did.
+    /// Consumes the current token if it equals `word`, ignoring case. Returns whether it did.
     pub(super) fn take_word(&mut self, word: &str) -> Result<bool, SelectorError> {
         let is_next = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
         if is_next {
@@ -29,7 +33,7 @@ impl Parser<'_> {
     /// type.
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
-        // Comparing all pairs would take quadratic time.
+        // With a wildcard on both sides, every pair of elements would have to be compared, which takes quadratic time.
         if left.has_wildcard() && right.has_wildcard() {
             return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
@@ -46,6 +50,7 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Refuses a numeric function result as the operand of a text search such as CONTAINS.
     pub(super) fn check_searchable(&self, operand: &Node) -> Result<(), SelectorError> {
         if operand.expression.is_call() && operand.expression.is_number() {
             return Err(self.semantic_error("only a text can be searched, not a number"));
@@ -54,7 +59,7 @@ impl Parser<'_> {
     }
 
     /// Parses a call of CAST or LENGTH. The current token is the parenthesis after the function's name.
-    pub(super) fn call(&mut self, name: &str) -> Parsed {
+    pub(super) fn parse_call(&mut self, name: &str) -> Parsed {
         let is_cast = name.eq_ignore_ascii_case("CAST");
         if !is_cast && !name.eq_ignore_ascii_case("LENGTH") {
             return Err(
@@ -69,7 +74,7 @@ impl Parser<'_> {
             return Err(self.semantic_error("CAST and LENGTH need a path or a property name"));
         }
         let function = if is_cast {
-            self.cast_type()?
+            self.parse_cast_type()?
         } else {
             Function::Length
         };
@@ -80,7 +85,7 @@ impl Parser<'_> {
         )
     }
 
-    fn cast_type(&mut self) -> Result<Function, SelectorError> {
+    fn parse_cast_type(&mut self) -> Result<Function, SelectorError> {
         if self.take_word("AS")? {
             for (word, function) in CAST_TYPES {
                 if self.take_word(word)? {
@@ -92,7 +97,7 @@ impl Parser<'_> {
     }
 
     /// Parses the list of IN, after its opening parenthesis.
-    pub(super) fn one_of(&mut self, left: Node, negated: bool) -> Parsed {
+    pub(super) fn parse_in_list(&mut self, left: Node, negated: bool) -> Parsed {
         if !left.expression.is_reference() && !left.expression.is_call() {
             return Err(self.semantic_error("IN needs a path or a property name on its left"));
         }
@@ -100,6 +105,7 @@ impl Parser<'_> {
         let mut child_depth = left.depth;
         self.enter_nesting()?;
         while values.is_empty() || self.take(&Token::Symbol(","))? {
+            // Parse each item as if it were the right side of `left = item`.
             let value = self.equal_operand(&left)?;
             if value.expression.has_wildcard() {
                 return Err(
@@ -136,13 +142,15 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of LIKE. The current token is the pattern.
-    pub(super) fn like(&mut self, left: Node, negated: bool) -> Parsed {
+    pub(super) fn parse_like(&mut self, left: Node, negated: bool) -> Parsed {
         if !left.expression.is_reference() && !left.expression.is_text() {
             return Err(self.semantic_error("LIKE needs a text on its left"));
         }
-        let text = self.text("a pattern in quotes behind LIKE")?;
+        let text = self.expect_string_literal("a pattern in quotes behind LIKE")?;
         let escape = if self.take_word("ESCAPE")? {
-            let escape = self.text("a character in quotes behind ESCAPE")?.parse();
+            let escape = self
+                .expect_string_literal("a character in quotes behind ESCAPE")?
+                .parse();
             Some(escape.map_err(|_| self.semantic_error("ESCAPE takes exactly one character"))?)
         } else {
             None
@@ -156,7 +164,7 @@ impl Parser<'_> {
         self.node(like, left.depth)
     }
 
-    fn text(&mut self, expected: &'static str) -> Result<String, SelectorError> {
+    fn expect_string_literal(&mut self, expected: &'static str) -> Result<String, SelectorError> {
         let Token::Text(text) = self.token.clone() else {
             return Err(self.unexpected(expected));
         };
