@@ -1,5 +1,6 @@
-//! The entry point of `mqproxy`: parses options, loads the configuration, and runs the proxy until a signal. With
-//! `-pm local` it starts a broker with an embedded proxy instead.
+//! The entry point of `mqproxy`: parses options, loads the configuration, and runs the proxy until a signal. In local
+//! mode (`-pm local`) it starts a broker with an embedded proxy instead. In the help texts, "classic clients" are those
+//! of RocketMQ's TCP remoting protocol, and "keys" are configuration keys.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -64,30 +65,31 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     })
 }
 
-/// Runs the program. In local mode it calls `broker` with the arguments for `mqbroker`.
+/// Runs the program. `host` has the embedding program's hooks. In local mode, calls `run_broker` with the arguments for
+/// `mqbroker`.
 pub fn run_with_broker(
     arguments: impl IntoIterator<Item = OsString>,
     host: &Host,
-    broker: fn(Vec<OsString>) -> ExitCode,
+    run_broker: fn(Vec<OsString>) -> ExitCode,
 ) -> ExitCode {
     let mut args = with_long_options(arguments);
     let mut broker_status = None;
     let proxy_status = program::run(args.clone(), |arguments: Arguments| {
         let file = JsonFile::read(arguments.proxy.json_file.as_deref())?;
         if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
-            return as_text(start(&arguments, file, host));
+            return stringify_error(start(&arguments, file, host));
         }
         if arguments.advertise.is_some() {
             return Err("with -pm local, write --set remotingAccessAddr=HOST:PORT in the place of --advertise".to_owned());
         }
         args.push("--enable-proxy".into());
-        broker_status = Some(broker(args));
+        broker_status = Some(run_broker(args));
         Ok(())
     });
     broker_status.unwrap_or(proxy_status)
 }
 
-fn as_text(outcome: Outcome) -> Result<(), String> {
+fn stringify_error(outcome: Outcome) -> Result<(), String> {
     outcome.map_err(|error| error.to_string())
 }
 
@@ -107,16 +109,18 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
         sources.set_key("remotingAccessAddr", address.as_str());
     }
     let config = ProxyConfig::load(&sources)?;
+    // With a print option, only print the configuration.
     if options.prints(&config) {
         return Ok(());
     }
     if *test {
-        return Ok(options.test(&config, || as_text(check(&config.get())))?);
+        return Ok(options.test(&config, || stringify_error(check(&config.get())))?);
     }
     let _logging = logging::init(&config.get().logging, "mqproxy")?;
     program::warn_and_raise_limits(&config);
+    // The runtime gets up to 8 threads for blocking work.
     Ok(program::block_on("proxy", 8, async {
-        as_text(serve(&config, host, started_at).await)
+        stringify_error(serve(&config, host, started_at).await)
     })?)
 }
 

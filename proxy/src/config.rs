@@ -1,5 +1,9 @@
-//! The configuration keys of the proxy, with RocketMQ's names where it has them. The proxy serves the gRPC SDKs.
-//! Its *gateway* relays classic remoting clients, on the same port, to one broker set (a master and its slaves).
+//! The configuration keys of the proxy, with RocketMQ's names where it has them. The proxy serves RocketMQ's gRPC
+//! SDKs. *Classic* clients speak RocketMQ's older remoting protocol instead; the proxy's *gateway* accepts them on the
+//! same port and relays them to one broker set (a master and its slaves).
+//!
+//! A key is declared as `field: type = default, "name in the file", options`. `with` includes groups of keys that are
+//! declared elsewhere.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -68,11 +72,11 @@ impl ProxyConfig {
     /// # Errors
     /// The first value that is wrong.
     pub fn load(sources: &Sources) -> Result<Config<Self>, ConfigError> {
-        let finish = |keys: &mut Self| {
+        let complete_and_validate = |keys: &mut Self| {
             keys.namesrv_addr = keys.namesrv_addr.take().or_else(names::from_environment);
             keys.listen_addr()?;
             // The real port may not be known before binding, and any port will do for this syntax check.
-            if let Some(address) = keys.advertised_with(u16::MAX)
+            if let Some(address) = keys.advertised_address(u16::MAX)
                 && address.parse::<AccessAddress>().is_err()
             {
                 return Err(Invalid::new("remotingAccessAddr", AccessAddress::EXPECTED));
@@ -91,18 +95,20 @@ impl ProxyConfig {
             }
             tls::check(keys)
         };
-        Config::load_with(sources, finish, Clock::system())
+        Config::load_with(sources, complete_and_validate, Clock::system())
     }
 
     pub(crate) fn name_servers(&self) -> Result<Vec<String>, Invalid> {
         let list = names::parse_list(self.namesrv_addr.as_deref().unwrap_or_default());
-        let wrong = || {
+        let invalid = || {
             Invalid::new(
                 "namesrvAddr",
                 "host:port of the name servers, separated by ; (option -n)",
             )
         };
-        list.ok().filter(|list| !list.is_empty()).ok_or_else(wrong)
+        list.ok()
+            .filter(|list| !list.is_empty())
+            .ok_or_else(invalid)
     }
 
     pub(crate) fn listen_addr(&self) -> Result<SocketAddr, Invalid> {
@@ -115,13 +121,14 @@ impl ProxyConfig {
             .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
     }
 
-    /// The value of `remotingAccessAddr`. RocketMQ's files give only a host there, to which `port` is appended.
-    pub(crate) fn advertised_with(&self, port: u16) -> Option<String> {
+    /// The gateway's address for classic clients (`remotingAccessAddr`). If the value is only a host, as in RocketMQ's
+    /// configuration files, `default_port` is appended.
+    pub(crate) fn advertised_address(&self, default_port: u16) -> Option<String> {
         let address = self.access_address.as_deref()?.trim();
         Some(if address.contains(':') {
             address.to_owned()
         } else {
-            format!("{address}:{port}")
+            format!("{address}:{default_port}")
         })
     }
 
@@ -129,6 +136,7 @@ impl ProxyConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
+    /// The TLS settings for the proxy's outgoing connections.
     pub(crate) fn client_tls(&self) -> ClientTls {
         ClientTls::of_server(tls::values(self))
     }

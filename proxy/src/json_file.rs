@@ -1,5 +1,6 @@
-//! Reads RocketMQ's proxy configuration `rmq-proxy.json`. Its fields become configuration keys, and are validated like
-//! all others: an unknown key causes a warning, or stops the startup if it requests security.
+//! Reads RocketMQ's proxy configuration `rmq-proxy.json`, and converts its fields to configuration keys. The caller
+//! validates them like keys from any other source: an unknown key causes a warning, or stops the startup if it asks for
+//! a security feature.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +20,7 @@ const RENAMED: [(&str, &str); 4] = [
 /// The content of the file given with `-pc` (`--proxyConfigPath`).
 #[derive(Default)]
 pub struct JsonFile {
-    /// Each key with its value and its line.
+    /// (Key, value, file and line) of each setting.
     pub values: Vec<(String, String, Origin)>,
     pub(crate) mode: Option<ProxyMode>,
     /// `brokerConfigPath`. Used only if the proxy runs in one process with a broker.
@@ -48,7 +49,7 @@ impl JsonFile {
         for (name, value) in &fields {
             let quoted = format!("\"{name}\"");
             let line = text.lines().position(|line| line.contains(&quoted));
-            file.add(
+            file.add_flattened(
                 name,
                 value,
                 &Origin::File(path.to_owned(), line.unwrap_or(0) + 1),
@@ -58,28 +59,28 @@ impl JsonFile {
     }
 
     /// Adds a field. Nested fields are flattened to dotted names, so that they are validated too.
-    fn add(&mut self, name: &str, value: &Value, origin: &Origin) -> Result<(), String> {
+    fn add_flattened(&mut self, name: &str, value: &Value, origin: &Origin) -> Result<(), String> {
         match value {
             Value::Null => Ok(()),
-            // RocketMQ's way to leave a text unset.
+            // RocketMQ treats an empty string as unset.
             Value::String(text) if text.is_empty() => Ok(()),
-            Value::String(text) => self.set(name, text.clone(), origin),
-            Value::Bool(_) | Value::Number(_) => self.set(name, value.to_string(), origin),
-            Value::Object(fields) => fields
-                .iter()
-                .try_for_each(|(inner, value)| self.add(&format!("{name}.{inner}"), value, origin)),
-            Value::Array(items) => items
-                .iter()
-                .enumerate()
-                .try_for_each(|(at, value)| self.add(&format!("{name}.{at}"), value, origin)),
+            Value::String(text) => self.add_scalar(name, text.clone(), origin),
+            Value::Bool(_) | Value::Number(_) => self.add_scalar(name, value.to_string(), origin),
+            Value::Object(fields) => fields.iter().try_for_each(|(inner, value)| {
+                self.add_flattened(&format!("{name}.{inner}"), value, origin)
+            }),
+            Value::Array(items) => items.iter().enumerate().try_for_each(|(at, value)| {
+                self.add_flattened(&format!("{name}.{at}"), value, origin)
+            }),
         }
     }
 
-    fn set(&mut self, name: &str, value: String, origin: &Origin) -> Result<(), String> {
+    fn add_scalar(&mut self, name: &str, value: String, origin: &Origin) -> Result<(), String> {
         match name {
             "proxyMode" => {
                 let wrong =
                     |_| format!("{origin}: proxyMode={value} is wrong: expected cluster or local");
+                // `true` ignores case.
                 self.mode = Some(ProxyMode::from_str(&value, true).map_err(wrong)?);
             }
             "brokerConfigPath" => self.broker_file = Some(value.into()),

@@ -1,5 +1,8 @@
-//! The proxy's fixed timeouts and intervals, for gRPC calls and for the gateway that relays remoting clients. No
-//! configuration key sets them.
+//! The proxy's fixed timeouts and intervals. No configuration key sets them.
+//!
+//! The proxy serves gRPC *calls* from RocketMQ's 5.x SDKs. A *receive* is the call that fetches messages,
+//! and *settings* are the configuration that an SDK client and the proxy exchange when the client starts. The
+//! proxy's *gateway* relays clients of remoting, RocketMQ's TCP protocol.
 
 use std::time::Duration;
 
@@ -30,7 +33,7 @@ pub struct Timings {
     pub late_poll_answer: Duration,
     /// A route in use is fetched again after this time, and so is the list of all masters.
     pub route_refresh: Duration,
-    /// All calls that fail within this time share one fetch of the route.
+    /// A failed call fetches its topic's route again. Calls that fail within this time of each other share one fetch.
     pub shared_fetch: Duration,
     /// The timeout of a request to one name server.
     pub name_server_timeout: Duration,
@@ -54,7 +57,8 @@ pub struct Timings {
     pub linger: Duration,
     /// A silent connection gets a ping after this time, and has as long again to answer.
     pub ping: Duration,
-    /// The time for open calls when an unused or surplus connection is to close. The SDKs give a call 3 s.
+    /// How long calls in flight may take to finish when the proxy closes an idle connection or one over its limit. The
+    /// SDKs' call timeout is 3 s.
     pub drain: Duration,
     /// A connection is closed if a response is not read for this long. That can take up to twice as long.
     pub response_read_timeout: Duration,
@@ -64,8 +68,8 @@ pub struct Timings {
     pub warning_interval: Duration,
     /// The duration of the long poll by which the proxy learns that a client's rights were revoked.
     pub rights_watch: Duration,
-    /// The pause between those long polls. Also the interval for checking whether a connection with only refused
-    /// clients must be evicted.
+    /// The pause between two `rights_watch` polls. Also the interval for checking whether a connection must be closed
+    /// because all its clients were refused.
     pub rights_pause: Duration,
     /// After a client's first settings are refused, its `QueryRoute` calls get the same refusal for this long.
     pub start_refusal_lifetime: Duration,
@@ -73,17 +77,19 @@ pub struct Timings {
     pub settings_attempt: Duration,
     /// The backoff between attempts to answer a client's settings.
     pub settings_backoff: Duration,
-    /// The SDK for Node.js misses settings that come before its last route. So it gets the first ones again after these pauses.
+    /// The Node.js SDK misses settings that arrive before it has fetched all its routes. So the proxy sends it the
+    /// initial settings again after each of these pauses.
     pub settings_repeats: [Duration; 3],
     /// While the gateway has clients, it asks a name server for the masters this often.
     pub topology_poll: Duration,
     /// The gateway queues requests for this long while it reaches no master. RocketMQ's producers time out a send after
     /// 3 s.
     pub failover_wait: Duration,
-    /// A classic client that is silent for this long after its last answer probably has no request on the way.
+    /// A remoting client that is silent for this long after its last answer probably has no request in flight, so its
+    /// connection can be closed safely.
     pub quiet_period: Duration,
-    /// At shutdown, how long the gateway waits for a quiet period before each escalation: withholding answers, then no
-    /// longer reading.
+    /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it withholds the
+    /// client's answers and waits as long again, and then it stops reading requests.
     pub stop_stage: Duration,
 }
 

@@ -1,9 +1,11 @@
 //! `Call`: the context of one gRPC call to the proxy. It has the client's identity and deadline, sends requests to
 //! brokers on the client's behalf, and looks up topic routes.
 //!
-//! A client's *slot* is its registration on one connection. It lasts only as long as the client's calls, until a broker
-//! allows a request that needs a right. That *admits* the client, and the slot stays. A *suspect* broker has failed
-//! recently, and is avoided where there is a choice.
+//! A client's *slot* is its registration on one connection. At first the slot lives only while the client has calls in
+//! progress. Once a broker has accepted a request that needs a permission, the client is *admitted*, and its slot is
+//! kept between calls.
+//!
+//! A *suspect* broker has failed recently, and is avoided where there is a choice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,9 +60,9 @@ impl Call {
             client_id: id.to_owned(),
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
-        let time = timeout_of(headers.timeout.text())
-            .map_or(connection.context.timings.max_call_timeout, |time| {
-                time.min(connection.context.timings.max_call_timeout)
+        let timeout = timeout_of(headers.timeout.text())
+            .map_or(connection.context.timings.max_call_timeout, |timeout| {
+                timeout.min(connection.context.timings.max_call_timeout)
             });
         let ClientBinding { session, slot } = connection.slots.bind(identity, headers)?;
         Ok(Self {
@@ -68,7 +70,7 @@ impl Call {
             session,
             // End a little before the client gives up, so that it learns the reason for a failure.
             deadline: Instant::now()
-                + (time - connection.context.timings.deadline_margin.min(time / 10)),
+                + (timeout - connection.context.timings.deadline_margin.min(timeout / 10)),
             responses: connection.responses.clone(),
             slot: Some(slot),
             namespace: headers.namespace.text().to_owned(),
@@ -79,9 +81,9 @@ impl Call {
     }
 
     /// The same caller with another deadline.
-    pub(crate) fn with_timeout(&self, time: Duration) -> Self {
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
-            deadline: Instant::now() + time,
+            deadline: Instant::now() + timeout,
             ..self.clone()
         }
     }
@@ -119,7 +121,8 @@ impl Call {
         } else {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
         }
-        // Without a `Telemetry` stream, this proxy cannot pass the broker's requests on to the client.
+        // Tell the broker if the client has no `Telemetry` stream, the only way in which the proxy can pass the
+        // broker's requests on to it.
         if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {
             request.ext.push(SDK_WITHOUT_STREAM, "true");
         }
@@ -135,18 +138,18 @@ impl Call {
         address: &Arc<str>,
         request: Command,
     ) -> impl Future<Output = Result<Command>> {
-        // `DESCRIBE_FOR_SDK` queries settings. Without a topic it needs no right, so its success must not admit the
-        // client.
-        let needs_right =
+        // Only a request that needs a permission can admit the client. All do, except the settings query
+        // `DESCRIBE_FOR_SDK` without a topic.
+        let needs_permission =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
-        let room = self.context.connector.check_room_for(request.body.len());
-        let answer = room.map(|()| self.start_request(address, self.with_caller(request)));
+        let memory_check = self.context.connector.check_room_for(request.body.len());
+        let answer = memory_check.map(|()| self.start_request(address, self.with_caller(request)));
         async move {
             let result = answer?
                 .await
                 .map_err(Refusal::from)
                 .and_then(|answer| check_answer(*answer));
-            self.record_result(address, needs_right, &result);
+            self.record_result(address, needs_permission, &result);
             result
         }
     }
@@ -158,29 +161,30 @@ impl Call {
         request: Command,
     ) -> impl Future<Output = std::result::Result<Box<Command>, CallError>> {
         let brokers = &self.session.brokers;
-        let time = self.time_left();
+        let timeout = self.time_left();
         match brokers.connection(address) {
             Some(connection) => {
-                let started = connection.start_call(request, time);
+                let started = connection.start_call(request, timeout);
                 Either::Left(async { started?.await })
             }
             None => Either::Right(Box::pin(
-                brokers.call(address, request, time).map_ok(Box::new),
+                brokers.call(address, request, timeout).map_ok(Box::new),
             )),
         }
     }
 
     /// Records whether the broker has accepted the client's credentials, and marks the broker as suspect after a
     /// transient failure.
-    fn record_result(&self, address: &Arc<str>, needs_right: bool, result: &Result<Command>) {
+    fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {
         if let Some(slot) = &self.slot {
             match result {
                 Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.record_refusal(),
-                // Other errors prove nothing about the credentials. A long poll that ended empty counts as a success.
+                // Other errors prove nothing about the credentials. The exception is `POLLING_TIMEOUT`, a long poll
+                // without messages, which the next arm treats as a success.
                 Err(refusal) if refusal.broker_code != Some(POLLING_TIMEOUT) => {}
                 _ => {
                     slot.set_authenticating_broker(address);
-                    if needs_right {
+                    if needs_permission {
                         self.admit();
                     }
                 }
@@ -194,15 +198,16 @@ impl Call {
         }
     }
 
-    /// Sends a one-way request if the broker is connected. If it is not, the broker itself takes back the messages that
-    /// did not reach the client.
+    /// Sends a one-way request, or drops it if there is no connection to the broker. Dropping is safe for requests
+    /// about undelivered messages: the broker takes those messages back by itself when the connection is lost.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));
         }
     }
 
-    /// Asks the master of one of a topic's brokers, and waits for a new master if necessary.
+    /// Sends `request` to the master of `broker`, a broker name in the topic's route. Retries transient failures, such
+    /// as a failover.
     pub(crate) async fn call_master(
         &self,
         topic: &str,
@@ -210,7 +215,7 @@ impl Call {
         request: Command,
     ) -> Result<Command> {
         let mut route = self.route(topic).await?;
-        // The cached route may be older than the broker, so bypass the cache.
+        // If the cached route lacks this broker, the broker may have been added since. Fetch the current route.
         if route.broker(broker).is_none() {
             route = Box::pin(self.fetch_route(topic, Duration::ZERO)).await?;
         }
@@ -228,7 +233,7 @@ impl Call {
                 },
                 Err(refusal) => refusal,
             };
-            route = self.retry_route(topic, refusal).await?;
+            route = self.backoff_and_refresh_route(topic, refusal).await?;
         }
     }
 
@@ -267,7 +272,11 @@ impl Call {
 
     /// Waits for the retry backoff, and returns a fresh route for the next attempt. Returns `refusal` instead if it is
     /// permanent, time is short, or the proxy is stopping.
-    pub(crate) async fn retry_route(&self, topic: &str, refusal: Refusal) -> Result<Arc<Route>> {
+    pub(crate) async fn backoff_and_refresh_route(
+        &self,
+        topic: &str,
+        refusal: Refusal,
+    ) -> Result<Arc<Route>> {
         if refusal.is_transient()
             && self.time_left() > 2 * self.context.timings.retry_backoff
             && !self.context.stopping.is_cancelled()

@@ -10,7 +10,8 @@ use crate::wire::{
     QueryRouteRequest, QueryRouteResponse, Resource, message_type,
 };
 
-/// The proxy chooses the queues, so a client needs to know only a few of each broker.
+/// The most queues of one broker that a route lists. Omitting the rest is harmless, because the proxy, not the client,
+/// chooses the queue for each call.
 const MAX_LISTED_QUEUES: i32 = 1024;
 const MAX_ADDRESSES: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
@@ -43,20 +44,20 @@ fn check_echoed_fields(topic: &Option<Resource>, endpoints: &Option<Endpoints>) 
     }
 }
 
-fn queue(
+fn build_message_queue(
     topic: &Option<Resource>,
     endpoints: &Option<Endpoints>,
     broker: &routes::Broker,
     id: i32,
 ) -> MessageQueue {
-    let reads = id < broker.read_queues;
+    let is_readable = id < broker.read_queues;
     // The id -1 means any queue, which is writable if the broker has a write queue.
-    let writes = id.max(0) < broker.write_queues;
+    let is_writable = id.max(0) < broker.write_queues;
     MessageQueue {
         topic: topic.clone(),
         id,
         // NONE, READ, WRITE and READ_WRITE are 1 to 4.
-        permission: 1 + i32::from(reads) + 2 * i32::from(writes),
+        permission: 1 + i32::from(is_readable) + 2 * i32::from(is_writable),
         broker: Some(Broker {
             name: broker.name.clone(),
             endpoints: endpoints.clone(),
@@ -69,6 +70,7 @@ fn queue(
 /// be stale already.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
+        // This fetches the route into the cache. Whether it has changed does not matter here.
         call.changed_route(topic, &cached).await;
     }
 }
@@ -79,7 +81,8 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     refresh_route(call, topic).await;
     // A broker checks the client's rights, and reports which message types the topic accepts.
     let (route, description) = call.refresh_description(topic).await?;
-    // If the client's initial settings were just refused, repeat that refusal here, where the Java SDK reports it.
+    // The Java SDK hides the reason when its initial settings are refused on the `Telemetry` stream, but it does report
+    // errors of this call. So repeat a recent such refusal here.
     call.context
         .refused_starts
         .check(&call.session.member.identity, &request.topic)?;
@@ -94,7 +97,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
             .clamp(1, MAX_LISTED_QUEUES);
         (0..count).map(|id| MessageQueue {
             accept_message_types: types.clone(),
-            ..queue(&request.topic, &request.endpoints, broker, id)
+            ..build_message_queue(&request.topic, &request.endpoints, broker, id)
         })
     });
     Ok(QueryRouteResponse {
@@ -113,13 +116,19 @@ pub(crate) async fn assignment(
     let group = &*call.group(&request.group)?;
     check_echoed_fields(&request.topic, &request.endpoints)?;
     refresh_route(call, topic).await;
+    // A broker checks the client's rights on the topic and the group. The filter given matches all messages.
     let (route, _) = call
         .describe(topic, Some((group, filter_of(&None))))
         .await?;
     let readable = route.brokers.iter().filter(|broker| broker.read_queues > 0);
     let assignments: Vec<_> = readable
         .map(|broker| Assignment {
-            message_queue: Some(queue(&request.topic, &request.endpoints, broker, -1)),
+            message_queue: Some(build_message_queue(
+                &request.topic,
+                &request.endpoints,
+                broker,
+                -1,
+            )),
         })
         .collect();
     if assignments.is_empty() {

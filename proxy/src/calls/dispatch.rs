@@ -56,9 +56,9 @@ pub(crate) async fn handle_call(
         "SendMessage" => context.body_limit.get() + SEND_OVERHEAD,
         _ => MAX_REQUEST_BYTES,
     };
-    let time = context.timings.request_read_timeout;
+    let read_timeout = context.timings.request_read_timeout;
     let mut requests = RequestReader::new(body, limit(), encoding);
-    let read = tokio::time::timeout(time, async {
+    let read = tokio::time::timeout(read_timeout, async {
         // Before refusing an oversized send, ask the brokers whether they have raised their limit.
         if let ("SendMessage", Ok(call)) = (method, &call)
             && requests.announces_oversized().await?
@@ -68,28 +68,42 @@ pub(crate) async fn handle_call(
         }
         requests.read_single(&context.memory).await
     });
-    let too_slow = |_| malformed_request(format!("it has not ended in {} s", time.as_secs_f64()));
-    // `charge` counts the request against the proxy's memory limit until it is dropped.
-    let (bytes, mut charge) = read.await.map_err(too_slow)??;
+    let too_slow = |_| {
+        malformed_request(format!(
+            "it has not ended in {} s",
+            read_timeout.as_secs_f64()
+        ))
+    };
+    // The request counts against the proxy's memory limit until the reservation is dropped.
+    let (bytes, mut memory_reservation) = read.await.map_err(too_slow)??;
     let call = call?;
-    // This future would be as large as the largest handler's. So all handlers are boxed except the small one for
-    // acknowledgements.
+    // The handlers' futures are boxed, or this function's future would be as large as the largest of them. Only the
+    // small handler of acknowledgements is not.
+    //
+    // `unary_if_room` refuses a large response when the proxy is at its memory limit, so it is used only for calls that
+    // are safe to retry.
     let frames = match method {
-        "SendMessage" => responses.unary(&Box::pin(send::send(&call, bytes, &mut charge)).await?),
+        "SendMessage" => {
+            responses.unary(&Box::pin(send::send(&call, bytes, &mut memory_reservation)).await?)
+        }
         "AckMessage" => {
-            let response = settle::acknowledge(&call, decode(bytes)?, &mut charge).await?;
+            let response =
+                settle::acknowledge(&call, decode(bytes)?, &mut memory_reservation).await?;
             return Ok((
                 code_of(&response.status),
                 responses.unary_if_room(&response)?,
             ));
         }
         "ChangeInvisibleDuration" => {
-            // The response echoes the receipt handle, so it is about as large as the request.
+            // Check for memory before making the change. The response is about as large as the request, since it may
+            // echo the receipt handle.
             call.responses.check_room_for(bytes.len())?;
             let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
             return Ok((code_of(&response.status), responses.unary(&response)));
         }
-        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, charge)).await?,
+        "ReceiveMessage" => {
+            Box::pin(receive::receive(call, decode(bytes)?, memory_reservation)).await?
+        }
         "ForwardMessageToDeadLetterQueue" => responses
             .unary(&Box::pin(settle::forward_to_dead_letters(&call, decode(bytes)?)).await?),
         "EndTransaction" => {

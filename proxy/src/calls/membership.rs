@@ -45,13 +45,13 @@ pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
 /// What a broker says about a topic and a group.
 pub(crate) struct Description {
     pub(crate) rules: SendRules,
-    pub(crate) in_order: bool,
-    pub(crate) attempts: i32,
+    pub(crate) is_ordered: bool,
+    pub(crate) max_attempts: i32,
     pub(crate) retry_delays_ms: Vec<i64>,
 }
 
 impl Description {
-    fn of(answer: &Command) -> Self {
+    fn from_answer(answer: &Command) -> Self {
         let header: DescribeForSdkResponse<'_> = answer.header().unwrap_or_default();
         let named = message_type::ALL
             .into_iter()
@@ -61,8 +61,8 @@ impl Description {
                 only_type: named.map(|(number, _)| number),
                 has_dedup_window: answer.ext.contains(WINDOW_FIELD),
             },
-            in_order: header.in_order,
-            attempts: header.attempts,
+            is_ordered: header.in_order,
+            max_attempts: header.attempts,
             retry_delays_ms: header
                 .pauses
                 .unwrap_or_default()
@@ -102,14 +102,15 @@ impl Call {
                 .await
             {
                 Err(failed) if failed.is_transient() => refusal = failed,
-                // Brokers copy a group only within their cluster, so a later one may have it.
+                // A broker that lacks the group looks for it only within its own cluster. Try the next master, which
+                // may be in another one.
                 Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
                 Err(failed) => return Err(failed),
                 Ok(answer) => {
                     if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
                         self.context.body_limit.record_broker_limit(address, limit);
                     }
-                    return Ok(Description::of(&answer));
+                    return Ok(Description::from_answer(&answer));
                 }
             }
         }
@@ -180,12 +181,13 @@ impl Call {
                 .await
             {
                 Ok(description) => return Ok((route, description)),
-                Err(refusal) => route = self.retry_route(topic, refusal).await?,
+                Err(refusal) => route = self.backoff_and_refresh_route(topic, refusal).await?,
             }
         }
     }
 
-    /// Creates a topic at all brokers of one cluster that allow it. Adding brokers later would move its message groups to other queues.
+    /// Creates a topic at once at all brokers of one cluster that allow automatic creation. Adding brokers later would
+    /// change which queue a FIFO message group maps to, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         let mut query = DescribeForSdkRequest {
             topic: Some(topic),
@@ -304,7 +306,7 @@ impl Call {
                     self.session.member.topics_changed.notify_waiters();
                     return Ok(rules);
                 }
-                Err(refusal) => self.retry_route(topic, refusal).await?,
+                Err(refusal) => self.backoff_and_refresh_route(topic, refusal).await?,
             };
         }
     }
@@ -398,8 +400,9 @@ impl Call {
             .collect()
     }
 
-    /// Sends `request` to all `masters`. Fails if all of them refuse, or if any refuses it as unauthorized. For
-    /// `group`, see `call_with_group`.
+    /// Sends `request` to all `masters`. Fails if all of them refuse, or if any refuses it as unauthorized. With a
+    /// `group`, the request goes through `call_with_group`, so that it does not create that group with default
+    /// settings.
     async fn call_all(
         &self,
         masters: impl Iterator<Item = &Arc<str>>,
@@ -462,7 +465,8 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    // This proxy may not know all topics of a consumer, so notify the masters without a known topic too.
+    // A consumer may use other proxies for some of its topics. So also forward the heartbeat to the masters that have
+    // none of the topics known here.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     // A client is admitted once a broker has allowed one of its calls on this connection.
@@ -477,6 +481,7 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
         .await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
         let master = masters
+            // Ask a single master, preferring one that has not failed recently.
             .iter()
             .min_by_key(|address| routes.is_suspect(address));
         ignore_unless_unauthorized(call.heartbeat_at(master.into_iter(), &data).await)?;

@@ -58,7 +58,7 @@ impl Call {
 
     fn warn_of_ignored_namespace(&self, namespace: &str) {
         let member = &self.session.member;
-        if !member.has_ignored_namespace.swap(true, Ordering::Relaxed) {
+        if !member.has_warned_of_namespace.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 client = member.identity.client_id,
                 namespace = format!("{namespace:.127}"),

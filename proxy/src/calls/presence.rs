@@ -1,8 +1,9 @@
 //! Keeps brokers informed about a gRPC client whose calls a load balancer spreads over several proxies.
 //!
-//! A proxy may not know all topics of such a consumer, so it broadcasts heartbeats and terminations: the brokers that
-//! renew the consumer's in-flight messages must learn whether it is alive. For a producer, brokers must learn which
-//! proxy has its `Telemetry` stream, which carries transaction checks.
+//! Brokers keep a push consumer's in-flight messages invisible only while they know that it is alive. The proxy that
+//! gets its heartbeat or termination may not know all of its topics, and so broadcasts these to all masters.
+//!
+//! Transaction checks reach a producer over its `Telemetry` stream, so brokers must learn which proxy has that stream.
 
 use std::convert::Infallible;
 
@@ -20,15 +21,17 @@ impl Call {
     /// Sends `request` to the masters that are not known to have a topic of this consumer. They may belong to other
     /// clusters, so refusals are ignored.
     async fn notify_other_masters(&self, request: Command) {
-        let time = self.context.timings.short_timeout;
-        let Ok(Ok(mut masters)) = timeout(time, self.context.routes.all_masters()).await else {
+        let short_timeout = self.context.timings.short_timeout;
+        let Ok(Ok(mut masters)) = timeout(short_timeout, self.context.routes.all_masters()).await
+        else {
             return;
         };
         if self.session.member.activity.lock().group.is_some() {
-            let known = self.masters().await;
-            masters.retain(|address| !known.contains(address));
+            let topic_masters = self.masters().await;
+            masters.retain(|address| !topic_masters.contains(address));
         }
-        let call = self.without_slot().with_timeout(time);
+        // A background request must not keep the client's per-connection state (its slot) alive.
+        let call = self.without_slot().with_timeout(short_timeout);
         join_all(
             masters
                 .iter()

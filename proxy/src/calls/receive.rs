@@ -1,6 +1,10 @@
 //! The proxy's handler of the gRPC call `ReceiveMessage`. It pops messages from brokers and streams them to the client.
 //! The client's long poll is split into short polls, so that the proxy soon notices a new master or a departed client.
 //! Messages that do not reach the client are released for redelivery.
+//!
+//! A popped message is hidden from other consumers for its *invisible time*, and is redelivered unless it is
+//! acknowledged by then. For the SDKs' push consumers the broker extends that time automatically; simple consumers
+//! choose it themselves.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -44,8 +48,8 @@ const MESSAGE_OVERHEAD_BYTES: usize = 128;
 const HANDLE_CAPACITY: usize = 96;
 /// No further message is added to a response of this size. Only decompressed bodies reach it.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// A new subscription triggers a heartbeat, which lists all subscriptions. Above this count, it waits for the client's
-/// next regular heartbeat instead.
+/// When a client adds a subscription, the proxy sends the brokers a heartbeat at once. A heartbeat lists all of the
+/// client's subscriptions, so a client with more than this many waits for its next regular heartbeat instead.
 const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
 /// A call that has passed its checks.
@@ -74,15 +78,15 @@ pub(crate) async fn receive(
     mut request: ReceiveMessageRequest,
     charge: RequestCharge,
 ) -> Result<Frames> {
-    // The other fields of the queue must not take memory while the call waits.
+    // Keep only the topic and the broker, so that the queue's other fields take no memory during the long poll.
     let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
     let broker = broker.unwrap_or_default().name;
-    let requested = request
+    let requested_wait = request
         .long_polling_timeout
         .as_ref()
         .map(|time| Duration::from_millis(time.ms().max(0) as u64));
     // Stop waiting early enough to answer before the call's deadline.
-    let wait = requested
+    let wait = requested_wait
         .unwrap_or(call.context.timings.max_receive_wait)
         .min(call.context.timings.max_receive_wait)
         .min(
@@ -93,7 +97,7 @@ pub(crate) async fn receive(
                     .receive_margin
                     .min(call.time_left() / 2),
         );
-    let until = Instant::now() + wait;
+    let wait_deadline = Instant::now() + wait;
     let receive = Arc::new(validate_request(call, &request, topic, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
@@ -109,7 +113,7 @@ pub(crate) async fn receive(
     let batch = call
         .context
         .stopping
-        .run_until_cancelled(wait_for_messages(&receive, &broker, until))
+        .run_until_cancelled(wait_for_messages(&receive, &broker, wait_deadline))
         .await;
     // `None` if the proxy is stopping or no message has arrived.
     match batch.transpose()?.flatten() {
@@ -236,6 +240,7 @@ async fn wait_for_messages(
             .position(|broker| broker.name == requested_broker)
         {
             brokers.rotate_left(at);
+            // A push consumer (`auto_renew`) polls only the requested broker.
             brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
         }
         let is_healthy = |broker: &&Broker| {
@@ -259,8 +264,8 @@ async fn wait_for_messages(
             if terminations() != initial_terminations {
                 return Ok(None);
             }
-            // Stop near the deadline: even a poll without waiting takes time at a broker that scans a backlog, and
-            // several such polls add up.
+            // The wait is over, a broker has answered, and the call's deadline is near: skip the remaining brokers.
+            // Even a poll without waiting takes time at a broker that scans a backlog, and several such polls add up.
             if has_empty_answer
                 && Instant::now() >= until
                 && call.time_left() < call.context.timings.receive_margin
@@ -298,19 +303,23 @@ async fn wait_for_messages(
             route = changed;
             continue;
         }
-        // Poll again while there is time. If no broker answered, `retry_route` backs off first, or fails if the refusal
+        // Poll again while there is time. If no broker answered, `backoff_and_refresh_route` backs off first, or fails if the refusal
         // is permanent.
         route = match (has_empty_answer, Instant::now() < until) {
             (true, true) => call.route(topic).await?,
-            // A broker that refuses for good must not look like an empty one.
+            // Time is up. If one broker was empty and another refused permanently, report the refusal rather than "no
+            // messages".
             (true, false) => {
                 return refusal
                     .filter(|refusal| !refusal.is_transient())
                     .map_or(Ok(None), Err);
             }
             (false, true) => {
-                call.retry_route(topic, refusal.unwrap_or_else(|| no_readable_queue(topic)))
-                    .await?
+                call.backoff_and_refresh_route(
+                    topic,
+                    refusal.unwrap_or_else(|| no_readable_queue(topic)),
+                )
+                .await?
             }
             (false, false) => return Err(refusal.unwrap_or_else(|| no_readable_queue(topic))),
         };
@@ -413,7 +422,7 @@ async fn fetch_batch(
     };
     // Acknowledge the messages that the filter drops, so that they are not redelivered.
     for record in filtered_out {
-        batch.send_oneway(batch.receipt(position_of(&record)).acknowledgement());
+        batch.send_oneway(batch.receipt(position_of(&record)).ack_request());
     }
     Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
@@ -465,7 +474,7 @@ impl ReceivedBatch {
 
     /// Makes the message visible again at once, without counting a delivery attempt.
     fn release(&self, position: QueuePosition) {
-        self.send_oneway(self.receipt(position).release(0));
+        self.send_oneway(self.receipt(position).release_request(0));
     }
 
     fn mark_delivered(&mut self) {
@@ -478,12 +487,12 @@ impl ReceivedBatch {
     fn encode(&mut self) -> Vec<Bytes> {
         let call = &self.receive.call;
         let mut parts = Vec::new();
-        let stored: usize = self
+        let estimated_len: usize = self
             .records
             .iter()
             .map(|record| record.size() + MESSAGE_OVERHEAD_BYTES)
             .sum();
-        let mut part = Vec::with_capacity(stored.min(PART_BYTES));
+        let mut part = Vec::with_capacity(estimated_len.min(PART_BYTES));
         let mut host_text = HostTextCache::default();
         let mut len = 0;
         let mut is_full = false;
@@ -495,7 +504,7 @@ impl ReceivedBatch {
         for record in std::mem::take(&mut self.records) {
             if is_full {
                 self.release(position_of(&record));
-            } else if let Some(message) = self.convert(&record, &mut host_text) {
+            } else if let Some(message) = self.convert_or_dead_letter(&record, &mut host_text) {
                 // A message over the client's gRPC size limit fails the whole response, so a message that may be too
                 // large is sent alone.
                 let is_oversized = message.encoded_len() > DEFAULT_GRPC_MESSAGE_LIMIT;
@@ -536,15 +545,16 @@ impl ReceivedBatch {
         parts
     }
 
-    /// `None` if the client cannot get the message, which then becomes a dead letter.
-    fn convert(
+    /// Converts a stored record to a gRPC response. If the body cannot be unpacked or is too large for the client,
+    /// dead-letters the message and returns `None`.
+    fn convert_or_dead_letter(
         &self,
         record: &MessageView,
         host_text: &mut HostTextCache,
     ) -> Option<ReceiveMessageResponse> {
         let mut message = message::from_record(record, &self.receive.resource, host_text)
             .inspect_err(|error| {
-                self.reject(
+                self.dead_letter(
                     record,
                     &format!("the proxy cannot unpack the body: {error}"),
                 )
@@ -568,13 +578,13 @@ impl ReceivedBatch {
             let reason = format!(
                 "the message has {len} bytes, and the consumer's SDK takes {DEFAULT_GRPC_MESSAGE_LIMIT}: send smaller messages, or consume with the SDK for Java, Go, Python or C++"
             );
-            self.reject(record, &reason);
+            self.dead_letter(record, &reason);
             return None;
         }
         Some(response)
     }
 
-    fn reject(&self, record: &MessageView, reason: &str) {
+    fn dead_letter(&self, record: &MessageView, reason: &str) {
         let receipt = self.receipt(position_of(record));
         tracing::warn!(
             group = &*receipt.group,
@@ -586,9 +596,9 @@ impl ReceivedBatch {
         // same topic forever.
         self.send_oneway(
             if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
-                receipt.acknowledgement()
+                receipt.ack_request()
             } else {
-                receipt.reject(reason)
+                receipt.dead_letter_request(reason)
             },
         );
     }
@@ -596,14 +606,14 @@ impl ReceivedBatch {
 
 impl Drop for ReceivedBatch {
     fn drop(&mut self) {
-        // Count a failed attempt. Otherwise a message that is too large for the client would be redelivered at once,
-        // forever.
+        // The client has not read an oversized message, probably because of its gRPC size limit. Releasing the message
+        // would redeliver it at once, forever, so count a failed attempt instead.
         if self.is_oversized
             && !self.receive.call.context.stopping.is_cancelled()
             && let Some(position) = self.encoded.pop()
         {
             let reason = "the consumer has not read the message, which has more than 4 MiB: raise the limit of its gRPC channel";
-            let failure = self.receipt(position).nack(Backoff::GroupPolicy);
+            let failure = self.receipt(position).nack_request(Backoff::GroupPolicy);
             self.send_oneway(failure.with_ext(LAST_ERROR, reason));
         }
         // Release the encoded messages too, because an SDK hands messages to its program only when the whole response

@@ -33,7 +33,7 @@ use crate::wire::{
 const MAX_BATCH_MESSAGES: usize = 4096;
 /// The protobuf field number of `SendMessageRequest::messages`.
 const MESSAGES_FIELD: u32 = 1;
-/// Roughly what the response has for each message, beside its id.
+/// Approximate size of one message's result in the response, excluding its id.
 const RESULT_BYTES: usize = 32;
 
 /// Handles `SendMessage`: validates the messages, checks their type against the topic, sends them to a broker, and
@@ -49,26 +49,26 @@ pub(crate) async fn send(
         messages,
     } = validate_with_current_limit(call, request, charge)
         .await
-        .map_err(|refusal| with_known_code(call, refusal))?;
+        .map_err(|refusal| with_sdk_compatible_code(call, refusal))?;
     // Check for response memory before sending, because the call must not fail once the messages are stored.
-    let results = messages
+    let result_sizes = messages
         .iter()
         .map(|message| message.id.len() + RESULT_BYTES);
-    call.responses.check_room_for(results.sum())?;
+    call.responses.check_room_for(result_sizes.sum())?;
     let first = &messages[0];
     let mut rules = call.ensure_publishing(&topic, &requested_name).await?;
     // A topic accepts either one message type (`only_type`), or all except `PRIORITY`. If the cached rules would refuse
     // this message, refresh them first, since the topic may have changed.
     if rules
         .only_type
-        .map_or(first.kind == message_type::PRIORITY, |kind| {
-            kind != first.kind
+        .map_or(first.message_type == message_type::PRIORITY, |kind| {
+            kind != first.message_type
         })
     {
         rules = Box::pin(call.refresh_description(&topic)).await?.1.rules;
     }
     let only_type = rules.only_type;
-    if first.kind == message_type::PRIORITY && only_type != Some(first.kind) {
+    if first.message_type == message_type::PRIORITY && only_type != Some(first.message_type) {
         let reason = format!(
             "topic {topic} has no priorities: use another topic, or `mqadmin topic alter {topic} --set message.type=PRIORITY`"
         );
@@ -79,7 +79,7 @@ pub(crate) async fn send(
     }
     if let Some((_, name)) = message_type::ALL
         .iter()
-        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.kind)
+        .find(|(kind, _)| Some(*kind) == only_type && *kind != first.message_type)
     {
         let reason = format!(
             "topic {topic} takes only messages of type {name}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`"
@@ -89,7 +89,7 @@ pub(crate) async fn send(
             reason,
         ));
     }
-    let is_transactional = first.kind == message_type::TRANSACTION;
+    let is_transactional = first.message_type == message_type::TRANSACTION;
     let (broker, answer) = send_with_retries(call, &topic, rules, &messages).await?;
     let unreadable = || {
         Refusal::new(
@@ -145,7 +145,7 @@ pub(crate) async fn send(
 
 /// Replaces `MESSAGE_BODY_EMPTY` for the Rust SDK. Its version 5.0.0 does not know that code, and panics on unknown
 /// codes.
-fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
+fn with_sdk_compatible_code(call: &Call, mut refusal: Refusal) -> Refusal {
     if call.session.member.language == Language::Rust && refusal.code == code::MESSAGE_BODY_EMPTY {
         refusal.code = code::BAD_REQUEST;
     }
@@ -154,27 +154,28 @@ fn with_known_code(call: &Call, mut refusal: Refusal) -> Refusal {
 
 struct ValidatedSend {
     topic: String,
-    /// The topic as the client names it.
+    /// The topic's name as written in the request; `topic` is its name at the brokers.
     requested_name: String,
     /// Never empty.
     messages: Vec<ValidatedMessage>,
 }
 
-/// Before a body is refused for its size, the brokers are asked whether their limit was raised.
+/// Validates with the cached body size limit. If a body is too large, fetches the brokers' current limit, and validates
+/// again if it has grown.
 async fn validate_with_current_limit(
     call: &Call,
     request: Bytes,
     charge: &mut RequestCharge,
 ) -> Result<ValidatedSend> {
     let limit = &call.context.body_limit;
-    let known = limit.get();
-    let checked = validate(call, request.clone(), known, charge);
+    let cached_limit = limit.get();
+    let checked = validate(call, request.clone(), cached_limit, charge);
     if checked
         .as_ref()
         .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
     {
         Box::pin(call.refresh_body_limit()).await;
-        if limit.get() > known {
+        if limit.get() > cached_limit {
             return validate(call, request, limit.get(), charge);
         }
     }
@@ -211,11 +212,11 @@ fn validate(
     let mut bytes = 0;
     for encoded in request.messages {
         let message = message::decode(encoded)?;
-        let named = call.topic(&message.topic)?;
+        let message_topic = call.topic(&message.topic)?;
         if messages.is_empty() {
-            topic = named.into_owned();
+            topic = message_topic.into_owned();
             requested_name = resource::requested_name(&message.topic).to_owned();
-        } else if topic != named {
+        } else if topic != message_topic {
             return Err(Refusal::new(
                 code::MESSAGE_CORRUPTED,
                 "the messages of one send must have the same topic",
@@ -225,7 +226,8 @@ fn validate(
         // A batch is stored as a whole, in one queue. The types above `FIFO` (timed, transactional and priority) cannot
         // be batched.
         if messages.first().is_some_and(|first| {
-            first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
+            first.message_group != message.message_group
+                || first.message_type.max(message.message_type) > message_type::FIFO
         }) {
             let reason = "the messages of one send must have the same message group, no priority, and be neither timed nor transactional";
             return Err(Refusal::new(
@@ -249,7 +251,8 @@ fn validate(
     })
 }
 
-/// Tries until a broker has the messages, or the client's time is over. Returns that broker's name and its answer.
+/// Retries until a broker has stored the messages, or the call's deadline passes. Returns that broker's name and its
+/// answer.
 async fn send_with_retries(
     call: &Call,
     topic: &str,
@@ -259,9 +262,9 @@ async fn send_with_retries(
     let first = &messages[0];
     let mut route = call.route(topic).await?;
     // The brokers that have refused for a reason of their own, such as a full disk.
-    let mut refusing = Vec::new();
-    // After an attempt with an unknown outcome, only that broker set may be retried: it may have the messages, and
-    // would deduplicate them.
+    let mut refusing_brokers = Vec::new();
+    // For topics with deduplication: the broker set of an attempt whose outcome is unknown. That set may have stored
+    // the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
     let mut pinned_broker: Option<String> = None;
     loop {
         if route.brokers.is_empty() {
@@ -271,12 +274,12 @@ async fn send_with_retries(
         // broker call.
         let attempt =
             async {
-                let (broker, queue_id) = match &first.group {
-                Some(group) => queue_of_group(&route, group),
+                let (broker, queue_id) = match &first.message_group {
+                Some(group) => queue_of_message_group(&route, group),
                 None if rules.has_dedup_window => {
                     queue_for_dedup(call, &route, messages, pinned_broker.as_deref())
                 }
-                None => next_queue(call, &route, &refusing),
+                None => next_queue(call, &route, &refusing_brokers),
             }
             .filter(|(broker, _)| pinned_broker.as_ref().is_none_or(|name| *name == broker.name))
             .ok_or_else(|| {
@@ -302,18 +305,19 @@ async fn send_with_retries(
             }
             // Try another broker at once, unless a FIFO message group ties the message to its queue.
             Ok((broker, Err(refusal)))
-                if refusal.retry == Retry::Elsewhere && first.group.is_none() =>
+                if refusal.retry == Retry::Elsewhere && first.message_group.is_none() =>
             {
-                refusing.push(broker);
-                match next_queue(call, &route, &refusing) {
+                refusing_brokers.push(broker);
+                match next_queue(call, &route, &refusing_brokers) {
                     Some(_) => continue,
                     None => refusal,
                 }
             }
-            // Do not retry: a duplicate half message would be committed too, by a transaction check.
+            // Do not retry. If the first half message was stored, a retry would add a second, and the broker's
+            // transaction check would later commit the extra one too.
             Ok((_, Err(refusal)))
                 if refusal.retry == Retry::OutcomeUnknown
-                    && first.kind == message_type::TRANSACTION =>
+                    && first.message_type == message_type::TRANSACTION =>
             {
                 Refusal {
                     retry: Retry::No,
@@ -322,35 +326,37 @@ async fn send_with_retries(
             }
             Ok((_, Err(refusal))) | Err(refusal) => refusal,
         };
-        // The topic may have other queues or permissions by now, or a broker that takes what the known ones refuse.
+        // If the route has changed meanwhile, retry at once: the topic may have new queues, permissions or brokers.
         if (refusal.suggests_stale_route() || refusal.retry == Retry::Elsewhere)
             && let Some(changed) = call.changed_route(topic, &route).await
         {
             route = changed;
-            refusing.clear();
+            refusing_brokers.clear();
             continue;
         }
-        route = call.retry_route(topic, refusal).await?;
+        // Returns the refusal as an error unless it can be retried in time.
+        route = call.backoff_and_refresh_route(topic, refusal).await?;
     }
 }
 
-/// Numbers the write queues of `brokers` consecutively, and returns the one that `number` picks from their count.
-fn nth_queue<'r>(
+/// Selects one of all write queues of `brokers`. `pick_index` gets the total number of queues and returns an index
+/// below it. Returns the broker and the queue id.
+fn select_queue<'r>(
     brokers: impl Iterator<Item = &'r Broker> + Clone,
-    number: impl FnOnce(i32) -> i32,
+    pick_index: impl FnOnce(i32) -> i32,
 ) -> Option<(&'r Broker, i32)> {
     let count = brokers.clone().map(|broker| broker.write_queues).sum();
-    let mut number = (count > 0).then(|| number(count))?;
+    let mut index = (count > 0).then(|| pick_index(count))?;
     brokers.into_iter().find_map(|broker| {
-        number -= broker.write_queues;
-        (number < 0).then_some((broker, number + broker.write_queues))
+        index -= broker.write_queues;
+        (index < 0).then_some((broker, index + broker.write_queues))
     })
 }
 
 /// The fixed queue of a FIFO message group. It does not change while its broker is down, because that would break the
 /// order.
-fn queue_of_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
-    nth_queue(route.brokers.iter(), |count| {
+fn queue_of_message_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
+    select_queue(route.brokers.iter(), |count| {
         jump_hash(java_string_hash(group), count)
     })
 }
@@ -374,7 +380,7 @@ fn queue_for_dedup<'r>(
     let home =
         pinned_broker.or_else(|| home_set(id, writable.map(|broker| broker.name.as_str())))?;
     let counter = call.session.queue_counter.fetch_add(1, Ordering::Relaxed);
-    nth_queue(route.broker(home).into_iter(), |count| {
+    select_queue(route.broker(home).into_iter(), |count| {
         (counter % count as usize) as i32
     })
 }
@@ -393,23 +399,27 @@ fn jump_hash(key: i32, count: i32) -> i32 {
 }
 
 /// Picks a queue round-robin, preferring brokers with a healthy master.
-fn next_queue<'r>(call: &Call, route: &'r Route, refusing: &[String]) -> Option<(&'r Broker, i32)> {
+fn next_queue<'r>(
+    call: &Call,
+    route: &'r Route,
+    refusing_brokers: &[String],
+) -> Option<(&'r Broker, i32)> {
     let counter = call.session.queue_counter.fetch_add(1, Ordering::Relaxed);
-    let number = |count: i32| (counter % count as usize) as i32;
+    let pick_index = |count: i32| (counter % count as usize) as i32;
     let candidates = route
         .brokers
         .iter()
-        .filter(|broker| !refusing.contains(&broker.name));
+        .filter(|broker| !refusing_brokers.contains(&broker.name));
     let is_healthy = |address: &Arc<str>| !call.context.routes.is_suspect(address);
     let with_master = candidates.clone().filter(|broker| broker.master().is_ok());
-    nth_queue(
+    select_queue(
         with_master
             .clone()
             .filter(|broker| broker.master().is_ok_and(is_healthy)),
-        number,
+        pick_index,
     )
-    .or_else(|| nth_queue(with_master, number))
-    .or_else(|| nth_queue(candidates, number))
+    .or_else(|| select_queue(with_master, pick_index))
+    .or_else(|| select_queue(candidates, pick_index))
 }
 
 fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Result<Command> {
@@ -419,7 +429,8 @@ fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Re
         // gRPC producers have no group, so the proxy uses the topic's name.
         producer_group: topic,
         topic,
-        // Name no template topic, so that a send by a stale route cannot auto-create a deleted topic.
+        // A broker auto-creates a missing topic from `default_topic`. Give a dummy name, so that a send with a stale
+        // route cannot recreate a deleted topic.
         default_topic: "none",
         queue_id,
         sys_flag: first.sys_flag,
@@ -485,13 +496,13 @@ pub(crate) async fn recall(
     request: RecallMessageRequest,
 ) -> Result<RecallMessageResponse> {
     let topic = &*call.topic(&request.topic)?;
-    let wrong = |_| {
+    let invalid_handle = |_| {
         Refusal::new(
             code::BAD_REQUEST,
             "the recall handle is not one that the send of a timed message has returned",
         )
     };
-    let handle: RecallHandle = request.recall_handle.parse().map_err(wrong)?;
+    let handle: RecallHandle = request.recall_handle.parse().map_err(invalid_handle)?;
     let header = header::RecallMessageRequest {
         producer_group: Some(topic),
         topic,

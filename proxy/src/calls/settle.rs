@@ -22,7 +22,8 @@ use crate::wire::{
     Status, Time,
 };
 
-/// The suffix that marks the receipt handles of push consumers, whose messages the broker renews automatically.
+/// The suffix that marks the receipt handles of push consumers. The broker automatically extends (renews) the invisible
+/// time of their messages.
 pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
 const MAX_ACK_ENTRIES: usize = 1024;
 /// Roughly the memory that one acknowledgement takes while it waits for its broker.
@@ -73,19 +74,21 @@ impl<'a> Receipt<'a> {
         Command::request_with(code, &header)
     }
 
-    pub(crate) fn acknowledgement(&self) -> Command {
+    pub(crate) fn ack_request(&self) -> Command {
         self.request(request::ACK_MESSAGE)
     }
 
-    /// Tells the broker that the client has received the batch that starts with this message. The request has no
-    /// invisible time, so an older broker refuses it.
+    /// Tells the broker that the client has received the batch that starts with this message.
+    ///
+    /// This reuses the request code for changing the invisible time, but omits the time. An older broker, which does
+    /// not know `SDK_PASSED_ON`, therefore refuses the request and changes nothing.
     pub(crate) fn delivery_confirmation(&self) -> Command {
         self.request(request::CHANGE_MESSAGE_INVISIBLETIME)
             .with_ext(SDK_PASSED_ON, "true")
     }
 
     /// Reports a failed delivery, which counts as an attempt.
-    pub(crate) fn nack(&self, backoff: Backoff) -> Command {
+    pub(crate) fn nack_request(&self, backoff: Backoff) -> Command {
         let invisible_ms = match backoff {
             Backoff::GroupPolicy => -1,
             Backoff::Millis(ms) => ms,
@@ -94,23 +97,26 @@ impl<'a> Receipt<'a> {
     }
 
     /// Makes the message a dead letter.
-    pub(crate) fn reject(&self, reason: &str) -> Command {
+    pub(crate) fn dead_letter_request(&self, reason: &str) -> Command {
         self.change_request(0, false, Some("reject"))
             .with_ext(LAST_ERROR, reason)
     }
 
     /// Redelivers the message after `delay_ms`, without counting an attempt.
-    pub(crate) fn release(&self, delay_ms: i64) -> Command {
+    pub(crate) fn release_request(&self, delay_ms: i64) -> Command {
         self.change_request(delay_ms, true, None)
     }
 
-    /// Gives the consumer this much time from now on.
-    fn extend(&self, invisible_ms: i64) -> Command {
+    /// Keeps the message invisible to other consumers for `invisible_ms` from now.
+    fn extend_request(&self, invisible_ms: i64) -> Command {
         self.change_request(invisible_ms, false, None)
     }
 
-    /// Builds a `CHANGE_MESSAGE_INVISIBLETIME` request. With `suspend`, the delivery does not count as an attempt.
-    /// `outcome` reports a failed delivery, and a time of -1 then selects the group's retry delay.
+    /// Builds a `CHANGE_MESSAGE_INVISIBLETIME` request.
+    ///
+    /// - `suspend`: the delivery does not count as an attempt.
+    /// - `outcome`: `"retry"` or `"reject"` for a failed delivery. An `invisible_time` of -1 then selects the group's
+    ///   retry delay.
     fn change_request(&self, invisible_time: i64, suspend: bool, outcome: Option<&str>) -> Command {
         let header = ChangeInvisibleTimeRequest {
             invisible_time,
@@ -122,8 +128,9 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
-    /// Acknowledges the message in one batch with the client's concurrent acknowledgements. If no batch confirms it,
-    /// sends it alone.
+    /// Acknowledges the message. First tries to batch it with the client's concurrent acknowledgements, which are
+    /// collected in `call.slot`, the client's state on this connection. If that does not succeed, sends a request for
+    /// this message alone.
     async fn acknowledge(&self, call: &Call) -> Result<()> {
         let ack = Ack {
             group: &self.group,
@@ -144,7 +151,7 @@ impl<'a> Receipt<'a> {
         {
             return Ok(());
         }
-        Box::pin(self.send_to_broker(call, self.acknowledgement())).await
+        Box::pin(self.send_to_broker(call, self.ack_request())).await
     }
 
     /// Sends `request` to the message's broker. Reports a stale handle or a missing message or topic as
@@ -168,8 +175,8 @@ impl<'a> Receipt<'a> {
     }
 }
 
-/// Converts `result` to a status. The Rust SDK's push consumer gets OK for an invalid handle, because it would retry
-/// even that, and its later calls would wait.
+/// Converts `result` to a status. An invalid handle is reported as OK to the Rust SDK's push consumer: that SDK retries
+/// even `INVALID_RECEIPT_HANDLE`, and the retries would block its later calls.
 fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
     let hides_invalid_handle =
         call.session.member.language == Language::Rust && handle.ends_with(PUSH_HANDLE_SUFFIX);
@@ -181,6 +188,7 @@ fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
     }
 }
 
+/// Handles `AckMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn acknowledge(
     call: &Call,
     request: AckMessageRequest,
@@ -223,8 +231,8 @@ pub(crate) async fn acknowledge(
     Ok(AckMessageResponse { status, entries })
 }
 
-/// Handles `ChangeInvisibleDuration`. The handle stays valid, and is always returned, because most SDKs replace theirs
-/// even after a failure.
+/// Handles `ChangeInvisibleDuration`. The receipt handle does not change. It is returned even on failure, because most
+/// SDKs always overwrite their handle with the one in the response.
 pub(crate) async fn change_invisible_duration(
     call: &Call,
     request: ChangeInvisibleDurationRequest,
@@ -241,9 +249,9 @@ pub(crate) async fn change_invisible_duration(
         let is_push = request.receipt_handle.ends_with(PUSH_HANDLE_SUFFIX) && !suspends;
         let command = match (is_push, call.session.member.language) {
             // The Node.js SDK mistakes the delay's seconds for milliseconds, so let the broker choose the delay.
-            (true, Language::NodeJs) => receipt.nack(Backoff::GroupPolicy),
-            // These SDKs make the call only after a failure. After the last attempt, the message becomes a dead letter
-            // at once.
+            (true, Language::NodeJs) => receipt.nack_request(Backoff::GroupPolicy),
+            // The push consumers of these SDKs make this call only when the handler has failed, so treat it as a nack.
+            // The broker can then dead-letter the message immediately after its last attempt.
             (
                 true,
                 Language::Java
@@ -251,18 +259,18 @@ pub(crate) async fn change_invisible_duration(
                 | Language::Cpp
                 | Language::Dotnet
                 | Language::Rust,
-            ) => receipt.nack(Backoff::Millis(ms.clamp(0, LONGEST_INVISIBLE_MS))),
-            // In Go, a message handler also makes this call to get more time. The delivery fails only if that time runs
-            // out.
-            (true, _) => receipt.extend(ms.clamp(0, LONGEST_INVISIBLE_MS)),
+            ) => receipt.nack_request(Backoff::Millis(ms.clamp(0, LONGEST_INVISIBLE_MS))),
+            // Go and any other SDK. A Go handler may also make this call to get more time, so only extend the invisible
+            // time. The delivery fails if that time runs out.
+            (true, _) => receipt.extend_request(ms.clamp(0, LONGEST_INVISIBLE_MS)),
             _ if !(0..=LONGEST_INVISIBLE_MS).contains(&ms) => {
                 return Err(Refusal::new(
                     code::ILLEGAL_INVISIBLE_TIME,
                     "the invisible duration must be from 0 to 12 h",
                 ));
             }
-            _ if suspends => receipt.release(ms),
-            _ => receipt.extend(ms),
+            _ if suspends => receipt.release_request(ms),
+            _ => receipt.extend_request(ms),
         };
         receipt.send_to_broker(call, command).await
     };
@@ -284,7 +292,7 @@ pub(crate) async fn forward_to_dead_letters(
             &request.topic,
             &request.receipt_handle,
         )?;
-        let command = receipt.reject("the consumer has given up on it");
+        let command = receipt.dead_letter_request("the consumer has given up on it");
         receipt.send_to_broker(call, command).await
     };
     match forwarded.await {

@@ -75,8 +75,8 @@ pub(crate) fn open(
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
-    // Only validate the headers. A live `Call` would keep the client registered on the connection, which must wait for
-    // its first settings, when a broker checks its account.
+    // Create a `Call` only to validate the headers. While a `Call` lives, its client is registered on the connection.
+    // That must wait until the first settings arrive, because only then does a broker check the client's account.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -128,7 +128,7 @@ async fn serve(
         return Ok(());
     };
     let call = Call::new(connection, headers).map_err(to_grpc_status)?;
-    let _open = StreamGuard(&call, sender);
+    let _stream_guard = StreamGuard(&call, sender);
     let revoked = OptionFuture::from(call.slot.as_deref().map(ClientSlot::revoked));
     tokio::select! {
         biased;
@@ -144,7 +144,8 @@ async fn serve(
     }
 }
 
-/// `None` when the client has ended the stream.
+/// Reads commands until one has settings. Returns them with their memory charge, or `None` when the client has ended
+/// the stream.
 async fn next_settings(
     context: &Context,
     commands: &mut RequestReader,
@@ -244,20 +245,24 @@ async fn answer_commands(
     }
 }
 
-/// Remembers the refusal so that `QueryRoute` can repeat it. The Java SDK would otherwise hide the reason.
+/// Remembers that a Java client's first settings were refused, so that its next `QueryRoute` calls fail with the same
+/// reason. The Java SDK hides errors of this stream, but shows those of that call.
 async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusal) {
     let member = &call.session.member;
     let call = call.with_timeout(call.context.timings.settings_attempt);
-    // Until a broker has checked the account, the caller may be anybody who knows the client's id.
-    if member.language == Language::Java && describe(&call, None, None).await.is_ok() {
+    // Record it only if a broker authenticates the caller. Otherwise anybody who knows a client's id could make that
+    // client's calls fail.
+    if member.language == Language::Java
+        && authenticate_and_describe(&call, None, None).await.is_ok()
+    {
         call.context
             .refused_starts
             .record(&member.identity, settings, refusal);
     }
 }
 
-/// Sends the first settings again after each pause, because the Node.js SDK misses settings that arrive before its last
-/// route.
+/// Sends the first settings again after each pause, because the Node.js SDK misses settings that arrive before it has
+/// fetched all its routes.
 async fn resend_settings(
     sender: mpsc::WeakSender<tonic::Result<Bytes>>,
     command: Bytes,
@@ -271,7 +276,7 @@ async fn resend_settings(
     }
 }
 
-/// The client's own settings, with those that the server decides.
+/// Registers the client, and returns its settings with the server-side values filled in.
 async fn negotiate_settings(call: &Call, mut settings: Settings) -> Result<Settings> {
     if settings
         .client_type
@@ -311,7 +316,7 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// Gets a group's settings from a broker of `topic`, or from any broker. The broker also authenticates the client.
 /// Callers rely on that, because registering an already known topic contacts no broker.
-async fn describe(
+async fn authenticate_and_describe(
     call: &Call,
     topic: Option<&str>,
     consumer_group: Option<&str>,
@@ -340,7 +345,7 @@ async fn describe(
 
 /// Registers the producer's topics, fills in the server's settings, and returns the retry policy for sends.
 async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
-    describe(call, None, None).await?;
+    authenticate_and_describe(call, None, None).await?;
     for topic in &publishing.topics {
         let topic = Some(topic.clone());
         ignore_missing_topic(
@@ -350,7 +355,8 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
-    Ok(exponential(3, 10, 1000))
+    // Three attempts, with a backoff from 10 ms up to 1 s.
+    Ok(exponential_retry_policy(3, 10, 1000))
 }
 
 /// Replaces the consumer's subscriptions, fills in the server's settings, and returns the group's retry policy.
@@ -374,13 +380,13 @@ async fn answer_consumer(
         )?;
     }
     let Description {
-        in_order,
-        attempts,
+        is_ordered,
+        max_attempts,
         retry_delays_ms,
         ..
-    } = describe(call, topics.first().map(Cow::as_ref), Some(group)).await?;
+    } = authenticate_and_describe(call, topics.first().map(Cow::as_ref), Some(group)).await?;
     call.send_heartbeat().await?;
-    subscription.fifo = Some(in_order);
+    subscription.fifo = Some(is_ordered);
     subscription.receive_batch_size = Some(MOST_RECEIVED);
     subscription.long_polling_timeout = Some(Time::of_ms(
         call.context.timings.max_receive_wait.as_millis() as i64,
@@ -393,10 +399,10 @@ async fn answer_consumer(
         ) {
             // The Node.js SDK supports only exponential backoff, and the Python SDK only a list of delays.
             (Language::NodeJs, Some(first), Some(longest)) => {
-                exponential(attempts, *first, *longest)
+                exponential_retry_policy(max_attempts, *first, *longest)
             }
             _ => RetryPolicy {
-                max_attempts: attempts,
+                max_attempts,
                 exponential: None,
                 customized: Some(CustomizedBackoff {
                     next: retry_delays_ms.into_iter().map(Time::of_ms).collect(),
@@ -417,8 +423,8 @@ async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -
         .find(|topic| !kept.contains(topic.as_str()))
         .cloned();
     if let Some(dropped) = dropped {
-        // A broker checks that the caller may speak for this client.
-        describe(call, Some(&dropped), Some(group)).await?;
+        // Have a broker authenticate the caller before the client's subscriptions are removed.
+        authenticate_and_describe(call, Some(&dropped), Some(group)).await?;
         activity
             .lock()
             .subscriptions
@@ -427,7 +433,7 @@ async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -
     Ok(())
 }
 
-fn exponential(max_attempts: i32, initial_ms: i64, max_ms: i64) -> RetryPolicy {
+fn exponential_retry_policy(max_attempts: i32, initial_ms: i64, max_ms: i64) -> RetryPolicy {
     let backoff = ExponentialBackoff {
         initial: Some(Time::of_ms(initial_ms)),
         max: Some(Time::of_ms(max_ms)),

@@ -1,6 +1,6 @@
-//! Address translation for the gateway, the part of the proxy that relays RocketMQ's remoting protocol. Each gateway
-//! serves one broker set (a master and its slaves). This file resolves the internal address to dial, and rewrites
-//! name-server answers so that clients see only the gateways' advertised addresses.
+//! Address translation for the gateway, the part of the proxy that relays RocketMQ's remoting protocol for "classic"
+//! (non-gRPC) clients. Each gateway serves one broker set (a master and its slaves). This file resolves the internal
+//! address to dial, and rewrites name-server answers so that clients see only the gateways' advertised addresses.
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
@@ -24,11 +24,11 @@ pub(super) enum Target {
 pub(super) struct GatewayConfig {
     pub(super) set: Option<String>,
     pub(super) cluster: Option<String>,
-    /// Overrides the address that the set has registered.
+    /// The gateway's address for clients. Overrides the one that the set has registered at the name servers.
     pub(super) advertised: Option<String>,
 }
 
-/// A topology as one gateway sees it.
+/// Translates addresses, given the broker sets that the name servers know and one gateway's settings.
 pub(super) struct Addresses<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a GatewayConfig,
@@ -117,7 +117,8 @@ impl Addresses<'_> {
         }
     }
 
-    /// A health message if an address is advertised, but routes for remoting clients still cannot be rewritten.
+    /// For the health check: why routes cannot be rewritten although this gateway has an advertised address. `None` if
+    /// they can, or if it has none.
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,
@@ -158,12 +159,12 @@ type Rewriter = fn(&Addresses<'_>, &[u8]) -> Result<Vec<u8>, Refusal>;
 
 fn rewrite_route(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut route = TopicRouteData::from_json(body).map_err(unreadable)?;
-    let internal = std::mem::take(&mut route.filter_server_table);
+    let internal_filter_servers = std::mem::take(&mut route.filter_server_table);
     for set in &mut route.broker_datas {
         let mut filter_servers = set
             .broker_addrs
             .values()
-            .filter_map(|member| internal.get(member))
+            .filter_map(|member| internal_filter_servers.get(member))
             .flatten();
         let has_filter_server = filter_servers.next().is_some();
         let gateway = addresses.point_to_gateway(set)?;
@@ -176,7 +177,7 @@ fn rewrite_route(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refu
     Ok(route.to_wire())
 }
 
-/// Leaves out other clusters at the same name servers, which need not have gateways.
+/// Rewrites the cluster list. Omits other clusters at the same name servers, since those may have no gateways.
 fn rewrite_cluster(addresses: &Addresses<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut info = ClusterInfo::from_json(body).map_err(unreadable)?;
     let (_, served) = addresses.served_set()?;

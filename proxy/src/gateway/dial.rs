@@ -1,6 +1,8 @@
-//! Opens the gateway's connections to brokers, filter servers and name servers. The gateway relays remoting clients
-//! through the proxy's port. Each connection serves one client, and starts with `INTRODUCE_CLIENT`, which gives the
-//! server that client's address.
+//! Opens the gateway's connections to brokers, filter servers and name servers.
+//!
+//! The gateway is the part of the proxy that relays clients of RocketMQ's TCP protocol ("remoting") to those servers.
+//! Each connection serves one client, and starts with the request `INTRODUCE_CLIENT`, which gives the server that
+//! client's address.
 
 use std::io;
 use std::sync::Arc;
@@ -31,12 +33,12 @@ impl ServerConnection {
             .stream
             .next_frame()
             .await
-            .map_err(|error| unreachable(&self.address, error))?;
-        frame::parse(answer).map_err(|error| unreachable(&self.address, error))
+            .map_err(|error| unreachable_error(&self.address, error))?;
+        frame::parse(answer).map_err(|error| unreachable_error(&self.address, error))
     }
 }
 
-pub(super) fn unreachable(address: &str, cause: impl std::fmt::Display) -> Refusal {
+pub(super) fn unreachable_error(address: &str, cause: impl std::fmt::Display) -> Refusal {
     Refusal::unavailable(format!(
         "the gateway gets no answer from {address}: {cause}"
     ))
@@ -50,15 +52,15 @@ pub(super) struct ClientDialer {
 }
 
 impl ClientDialer {
-    /// Connects and introduces the client. Fails if the server refuses the introduction, because that server would give
-    /// the client the rights of the gateway's address.
+    /// Connects and introduces the client. Fails if the server refuses the introduction: that server would see only the
+    /// gateway's address, and would grant the client any rights that this address has.
     pub(super) async fn dial(&self, address: &str) -> Result<ServerConnection, Refusal> {
         let mut connection = ServerConnection {
             address: address.to_owned(),
             stream: self
                 .open(address)
                 .await
-                .map_err(|error| unreachable(address, error))?,
+                .map_err(|error| unreachable_error(address, error))?,
         };
         let mut introduction = Command::request(request::INTRODUCE_CLIENT)
             .with_ext(CLIENT_FIELD, &self.client.address.to_string());
@@ -117,13 +119,15 @@ impl ClientDialer {
         }
         timeout(gateway.timings.failover_wait, self.dial(address))
             .await
-            .map_err(|elapsed| unreachable(address, elapsed))?
+            .map_err(|elapsed| unreachable_error(address, elapsed))?
     }
 
-    /// Dials the current address of `target`. Retries until `failover_wait` has passed, to ride out a master election.
+    /// Dials the server that currently fills the role `target`, such as the master. Retries until `failover_wait` has
+    /// passed, to ride out a master election.
     pub(super) async fn dial_target(self, target: Target) -> Result<ServerConnection, Refusal> {
         let gateway = &self.gateway;
-        let mut failure = Refusal::unavailable("the gateway gets no answer from its broker set");
+        let mut last_failure =
+            Refusal::unavailable("the gateway gets no answer from its broker set");
         let attempts = async {
             let mut changes = gateway.topology.subscribe();
             let mut topology = gateway.topology.fresh().await;
@@ -136,7 +140,7 @@ impl ClientDialer {
                 };
                 tokio::select! {
                     outcome = attempt => match outcome {
-                        Err(refusal) if refusal.code == response::SERVICE_NOT_AVAILABLE => failure = refusal,
+                        Err(refusal) if refusal.code == response::SERVICE_NOT_AVAILABLE => last_failure = refusal,
                         outcome => return outcome,
                     },
                     // Start over if the topology changes, because connecting to a vanished machine hangs.
@@ -148,7 +152,7 @@ impl ClientDialer {
         };
         let outcome = timeout(gateway.timings.failover_wait, attempts).await;
         outcome
-            .unwrap_or(Err(failure))
-            .inspect_err(|refusal| gateway.warn(self.client, &refusal.remark))
+            .unwrap_or(Err(last_failure))
+            .inspect_err(|refusal| gateway.log_refusal(self.client, &refusal.remark))
     }
 }

@@ -1,5 +1,6 @@
-//! The part of the remoting gateway that forwards one client's name-server requests, one at a time. A read goes to any
-//! name server, and a change to all of them. Broker addresses in the answers are replaced by gateway addresses.
+//! Forwards one client's name-server requests, one at a time. This is part of the *gateway*, the proxy's relay for
+//! clients of RocketMQ's remoting protocol that cannot reach the cluster's internal addresses. A read goes to any name
+//! server, and a change to all of them. Broker addresses in the answers are replaced by gateway addresses.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -16,11 +17,11 @@ use minimq_remoting::internal::FrameQueue;
 use tokio::time::timeout;
 
 use crate::gateway::addresses::Addresses;
-use crate::gateway::dial::{ClientDialer, ServerConnection, unreachable};
+use crate::gateway::dial::{ClientDialer, ServerConnection, unreachable_error};
 use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::no_name_server;
 
-/// The limit for one request, and the size of the queue at which the client is no longer read.
+/// The maximum size of one request. Also the number of queued bytes at which the gateway stops reading from the client.
 const MAX_BYTES: usize = 64 << 10;
 
 pub(super) struct NameServerRelay {
@@ -29,7 +30,7 @@ pub(super) struct NameServerRelay {
     queued_bytes: usize,
     /// The idle connection. The call in flight takes it, and returns it with the answer.
     connection: Option<ServerConnection>,
-    call: Option<BoxFuture<'static, (Option<ServerConnection>, Command)>>,
+    call_in_flight: Option<BoxFuture<'static, (Option<ServerConnection>, Command)>>,
 }
 
 impl NameServerRelay {
@@ -39,7 +40,7 @@ impl NameServerRelay {
             queue: VecDeque::new(),
             queued_bytes: 0,
             connection: None,
-            call: None,
+            call_in_flight: None,
         }
     }
 
@@ -51,7 +52,7 @@ impl NameServerRelay {
             )));
         }
         self.queued_bytes += frame.len();
-        // A slice would keep the whole read buffer.
+        // Copy the frame, because a slice would keep the whole read buffer in memory.
         self.queue
             .push_back((request, Bytes::copy_from_slice(frame)));
         Ok(())
@@ -62,19 +63,19 @@ impl NameServerRelay {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.call.is_none() && self.queue.is_empty()
+        self.call_in_flight.is_none() && self.queue.is_empty()
     }
 
-    /// Runs the queued requests in order, and appends their answers to `to_client`. Pauses while that queue is full.
+    /// Runs the queued requests in order, and appends their answers to `to_client`. Pauses while `to_client` is full.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) {
         loop {
-            if let Some(call) = &mut self.call {
+            if let Some(call) = &mut self.call_in_flight {
                 let Poll::Ready((connection, answer)) = call.poll_unpin(cx) else {
                     return;
                 };
                 to_client.push(&answer.to_frame());
                 self.connection = connection;
-                self.call = None;
+                self.call_in_flight = None;
             }
             if to_client.is_congested() {
                 return;
@@ -88,7 +89,7 @@ impl NameServerRelay {
                 request,
                 frame,
             };
-            self.call = Some(call.run(self.connection.take()).boxed());
+            self.call_in_flight = Some(call.run(self.connection.take()).boxed());
         }
     }
 }
@@ -106,6 +107,7 @@ impl NameServerCall {
     ) -> (Option<ServerConnection>, Command) {
         let gateway = &self.dialer.gateway;
         let outcome = async {
+            // The request modifies the name servers' state.
             if Trait::Changes.applies_to(self.request.code) {
                 self.call_all().await
             } else {
@@ -114,7 +116,7 @@ impl NameServerCall {
         };
         let answer = outcome.await.unwrap_or_else(|refusal| {
             gateway.stats.refusals.fetch_add(1, Ordering::Relaxed);
-            gateway.warn(self.dialer.client, &refusal.remark);
+            gateway.log_refusal(self.dialer.client, &refusal.remark);
             refusal.to_answer(self.request.id)
         });
         // `GATEWAY_FIELD` tells the client that it has reached a gateway, and lists the name servers behind it.
@@ -138,7 +140,7 @@ impl NameServerCall {
                     self.call_one(address, &mut None),
                 )
                 .await;
-                outcome.map_err(|elapsed| unreachable(address, elapsed))?
+                outcome.map_err(|elapsed| unreachable_error(address, elapsed))?
             });
         let answers: Result<Vec<_>, Refusal> = join_all(calls).await.into_iter().collect();
         let mut answers = answers.map_err(|refusal| {
@@ -159,24 +161,25 @@ impl NameServerCall {
         connection: &mut Option<ServerConnection>,
     ) -> Result<Command, Refusal> {
         let gateway = &self.dialer.gateway;
-        let mut cause = String::new();
+        let mut last_error = String::new();
         let mut addresses = gateway.topology.name_servers_in_order().peekable();
         while let Some(address) = addresses.next() {
             // The last name server gets a longer timeout, since there is none left to try.
-            let time = match addresses.peek() {
+            let time_limit = match addresses.peek() {
                 Some(_) => gateway.timings.name_server_timeout,
                 None => gateway.timings.probe_timeout,
             };
-            cause = match timeout(time, self.call_one(address, connection)).await {
+            last_error = match timeout(time_limit, self.call_one(address, connection)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(refusal)) => refusal.remark,
-                Err(elapsed) => unreachable(address, elapsed).remark,
+                Err(elapsed) => unreachable_error(address, elapsed).remark,
             };
         }
-        Err(no_name_server(&cause))
+        Err(no_name_server(&last_error))
     }
 
-    /// Sends the request to one name server. Leaves a connection in `cached` only if no answer is outstanding on it.
+    /// Sends the request to one name server, reusing the `cached` connection if it leads there. The connection is put
+    /// back only after the answer, so a cancelled call leaves no stale answer for the next one.
     async fn call_one(
         &self,
         address: &str,

@@ -1,9 +1,9 @@
-//! The gateway's loop for one remoting client: relays frames between the client and a master, a filter server and the
-//! name servers.
+//! The proxy's gateway loop for one client of RocketMQ's TCP protocol ("remoting"): relays frames between the client
+//! and its *upstream* servers, which are a master, a filter server and the name servers.
 //!
-//! The connection ends with a TCP reset. RocketMQ's Java client 4.9 fails its in-flight requests only on a reset, and
-//! the Go client not even then; otherwise they wait for their timeouts. So the relay first answers all requests in
-//! flight, and resets at a quiet moment, when no request is on its way.
+//! Closing a client's connection needs care, or its requests in flight hang until they time out. RocketMQ's Java client
+//! 4.9 fails them only on a TCP reset, and the Go client not even then. So the relay waits for a *quiet* moment, with
+//! all requests answered and no traffic, and then closes with a reset.
 //!
 //! With `SELECT_SERVER` as its first request, a client can *select* one server by its internal address. All its
 //! requests then go to that server.
@@ -51,7 +51,7 @@ pub(crate) async fn serve(
             let _ = timeout(gateway.timings.short_timeout, relay.client.close()).await;
             return;
         }
-        Err(error) => relay.log(&error),
+        Err(error) => relay.warn_of_client_error(&error),
     }
     drop(relay.client);
     tokio::join!(relay.primary.close(), relay.filter_server.close());
@@ -62,17 +62,19 @@ enum Start {
     Refused,
 }
 
-/// How the relay treats its client. A shutdown goes through these modes in order, until the connection is quiet.
+/// How the relay treats its client. During a shutdown it escalates through these modes until the connection is quiet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelayMode {
     Open,
-    /// Answers are buffered until just before the reset, so that a client which sends after each answer falls silent.
+    /// Answers are held back until just before the reset. A client that sends its next request after each answer
+    /// therefore stops sending.
     WithholdingAnswers,
+    /// No more requests are read from the client.
     NotReading,
 }
 
 enum Event {
-    /// A connection upstream has ended. The next server knows nothing of the client.
+    /// An upstream connection has ended. The client is not registered on the connection that will replace it.
     ServerChanged,
     /// The server that the client has selected is gone.
     SelectedServerLost,
@@ -118,7 +120,7 @@ impl Relay {
             frame = timeout(gateway.timings.request_read_timeout, self.client.next_frame()) => frame??,
             () = gateway.stopping.cancelled() => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
-        let first = frame::parse(frame.clone()).map_err(invalid)?;
+        let first = frame::parse(frame.clone()).map_err(invalid_data_error)?;
         let outcome = match refusal_reason {
             Some(refusal_reason) => Err(Refusal::unavailable(refusal_reason)),
             None if first.code == request::SELECT_SERVER => self.select_server(&first).await,
@@ -152,9 +154,11 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // If the server has changed, end the connection at a quiet moment: the reset makes the client send
-                    // a heartbeat at once, which the new server needs. A client that stays busy is not reset, because a
-                    // send could fail. Any other event ends the relay.
+                    // Any event other than a changed server ends the relay.
+                    //
+                    // A new server needs a heartbeat from the client, and a reset makes the client send one at once. So
+                    // end the connection if it becomes quiet soon. If it stays busy, keep relaying, because a reset
+                    // could fail a send.
                     let Event::ServerChanged = event else { break };
                     if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;
@@ -162,10 +166,11 @@ impl Relay {
                 }
                 _ = topology.changed() => self.follow_topology(),
                 () = &mut tick => {
-                    if watchdog.has_expired(self) {
+                    if watchdog.check_expired(self) {
                         return;
                     }
-                    // A change may have come while a connection was being made.
+                    // Check periodically too: a topology change is missed if it comes while an upstream is still
+                    // connecting.
                     self.follow_topology();
                     tick.set(sleep(timings.short_timeout));
                 }
@@ -253,12 +258,13 @@ impl Relay {
             && !self.name_servers.is_congested()
     }
 
-    /// Moves frames until each source is empty or has a congested sink. The frames of one read leave in one write.
+    /// Moves frames in both directions until there are none left or their destination's buffer is full. Frames that
+    /// were read together are written together.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         loop {
             let requests = self.poll_requests(cx);
             if let Poll::Ready(Err(error)) = &requests {
-                self.log(error);
+                self.warn_of_client_error(error);
                 return Poll::Ready(Event::ClientLeft);
             }
             let to_client = &mut self.client.output;
@@ -299,7 +305,7 @@ impl Relay {
 
     fn dispatch(&mut self, frame: &Bytes) -> io::Result<()> {
         self.frames_read += 1;
-        let (request, outcome) = match classify(frame).map_err(invalid)? {
+        let (request, outcome) = match classify(frame).map_err(invalid_data_error)? {
             ClientFrame::Request(request, destination) => {
                 (request, self.forward(request, destination, frame))
             }
@@ -336,17 +342,17 @@ impl Relay {
         Ok(())
     }
 
-    fn log(&self, error: &io::Error) {
+    fn warn_of_client_error(&self, error: &io::Error) {
         let cause = match error.kind() {
             io::ErrorKind::InvalidData => error.to_string(),
             io::ErrorKind::OutOfMemory => format!("{error} (grpcMaxPendingBytes)"),
             _ => return,
         };
-        self.dialer.gateway.warn(self.dialer.client, &cause);
+        self.dialer.gateway.log_refusal(self.dialer.client, &cause);
     }
 }
 
-fn invalid(error: FrameError) -> io::Error {
+fn invalid_data_error(error: FrameError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -366,7 +372,7 @@ impl Watchdog {
         }
     }
 
-    fn has_expired(&mut self, relay: &Relay) -> bool {
+    fn check_expired(&mut self, relay: &Relay) -> bool {
         let gateway = &relay.dialer.gateway;
         let before = std::mem::replace(&mut self.activity, relay.activity());
         if self.activity != before {
@@ -389,7 +395,7 @@ impl Watchdog {
             .elapsed()
             >= limit;
         if has_expired {
-            gateway.warn(
+            gateway.log_refusal(
                 relay.dialer.client,
                 "it does not read its answers, so its connection is closed",
             );

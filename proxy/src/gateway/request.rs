@@ -1,5 +1,7 @@
-//! Classifies the frames that a remoting client sends to the proxy's gateway: each request goes to the master, a filter
-//! server or the name servers, or is refused.
+//! Classifies the frames that a client sends to the gateway, the part of the proxy that relays RocketMQ's remoting
+//! protocol to servers at internal addresses. Each request goes to the master broker, a filter server or the name
+//! servers, or gets a `Refusal`. A `Trait` is a property of a request code in the protocol's table, such as being a
+//! long poll.
 
 use bytes::Bytes;
 use minimq_protocol::code::{request, response};
@@ -49,6 +51,7 @@ impl Refusal {
         }
     }
 
+    /// Refuses something that is allowed only on a direct connection to a server.
     pub(super) fn needs_internal_address(what: &str) -> Self {
         Self::new(
             response::NO_PERMISSION,
@@ -90,8 +93,8 @@ impl Request {
         Trait::LongPoll.applies_to(self.code)
     }
 
-    /// False for one-way requests and for offset queries. RocketMQ's consumer takes any refusal of that query for "no
-    /// offset", and skips to the end of the queue.
+    /// Whether the gateway may answer this request with an error. A one-way request has no answer. An offset query must
+    /// not get one: RocketMQ's consumer reads any error as "no offset stored", and skips to the end of the queue.
     pub(super) fn should_send_refusal(self) -> bool {
         !self.id.oneway && self.code != request::QUERY_CONSUMER_OFFSET
     }
@@ -103,7 +106,7 @@ pub(super) enum Destination {
     Master,
     FilterServer,
     NameServers,
-    /// The gateway cannot know which server is meant.
+    /// The request concerns one particular server, and the client has selected none.
     Ambiguous,
 }
 
@@ -114,7 +117,8 @@ pub(super) enum ClientFrame {
     Response,
 }
 
-/// Uses the servers' own parsers, so that no frame can mean one thing here and another there.
+/// Decides what to do with a client's frame. Uses the same parsers as the servers, so that a crafted frame cannot pass
+/// the checks here and be read differently there.
 pub(super) fn classify(frame: &Bytes) -> Result<ClientFrame, FrameError> {
     // Fast path: a send with the usual JSON header needs no full parse.
     if let Some(UsualSend { id, code, .. }) = UsualSend::read(frame) {

@@ -42,14 +42,17 @@ impl Stats {
 
 pub(crate) struct Gateway {
     config: GatewayConfig,
+    /// The cluster's servers, polled from the name servers.
     pub(super) topology: TopologyWatch,
     /// Provides the TLS settings for connections to servers.
     pub(super) client: Client,
+    /// Connects to brokers that run in the proxy's process, if there are any.
     pub(super) local_brokers: Option<Dialer>,
     pub(super) timings: Timings,
     pub(super) stopping: CancellationToken,
-    /// `grpcShutdownTimeSeconds`.
+    /// The grace period for open connections at shutdown (`grpcShutdownTimeSeconds`).
     pub(super) shutdown_time: Duration,
+    /// Limits the memory of the frames that all connections buffer.
     pub(crate) budget: FrameBudget,
     pub(crate) stats: Stats,
     last_warning: Mutex<Option<Instant>>,
@@ -72,7 +75,7 @@ impl Gateway {
             config: GatewayConfig {
                 set: settings.gateway_set.clone(),
                 cluster: settings.cluster_name.clone(),
-                advertised: settings.advertised_with(port),
+                advertised: settings.advertised_address(port),
             },
             topology: TopologyWatch::new(client.clone(), name_servers, timings),
             client,
@@ -101,7 +104,8 @@ impl Gateway {
         }
     }
 
-    /// A health message if the advertised addresses do not allow routes for remoting clients.
+    /// A health message if the gateway cannot build topic routes for remoting clients from the addresses that the proxy
+    /// advertises.
     pub(crate) fn problem(&self) -> Option<String> {
         let topology = self.topology.cached().ok()?;
         self.addresses(&topology).problem()
@@ -115,7 +119,7 @@ impl Gateway {
     }
 
     /// Logs a refusal, rate-limited. RocketMQ's clients hide most error texts, so the operator needs them in the log.
-    pub(super) fn warn(&self, client: ClientIdentity, cause: &str) {
+    pub(super) fn log_refusal(&self, client: ClientIdentity, cause: &str) {
         if is_due(&self.last_warning, self.timings.report_interval) {
             tracing::warn!(peer = %client.address, "the gateway cannot serve a client: {cause}");
         }

@@ -1,5 +1,5 @@
-//! Polls the name servers for the cluster's topology (its servers, and which brokers are masters), so that the proxy's
-//! remoting gateway knows where to relay requests.
+//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters. The *gateway*, the
+//! part of the proxy that relays RocketMQ's remoting protocol, needs it to know where to send requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,7 +40,8 @@ impl TopologyWatch {
         }
     }
 
-    /// While a receiver exists, the topology is fetched often.
+    /// Subscribes to changes. While a receiver exists, the topology is fetched every `topology_poll` instead of every
+    /// `route_refresh`.
     pub(super) fn subscribe(&self) -> watch::Receiver<TopologyResult> {
         self.latest.subscribe()
     }
@@ -51,18 +52,19 @@ impl TopologyWatch {
         latest.map_err(|cause| no_name_server(&cause))
     }
 
-    /// Fetches the topology, and falls back to the cached one after a short timeout. Concurrent callers share a fetch.
+    /// Fetches the topology, and falls back to the cached one on timeout. Without a cached one it waits longer.
+    /// Concurrent callers share a fetch.
     pub(super) async fn fresh(&self) -> Result<Arc<Topology>, Refusal> {
-        let time = if self.cached().is_ok() {
+        let max_wait = if self.cached().is_ok() {
             self.timings.topology_poll
         } else {
             self.timings.failover_wait
         };
-        let _ = timeout(time, self.fetch()).await;
+        let _ = timeout(max_wait, self.fetch()).await;
         self.cached()
     }
 
-    /// All name servers, beginning with the one that has answered last.
+    /// All name servers, beginning with the preferred one, which last gave a reliable answer.
     pub(super) fn name_servers_in_order(&self) -> impl Iterator<Item = &String> {
         let (later, first) = self
             .name_servers

@@ -1,5 +1,6 @@
-//! The gateway's connection to a broker or filter server for one relayed remoting client. It connects on demand, queues
-//! requests meanwhile, and tracks the requests in flight, so that they can be refused if the connection ends.
+//! The proxy's gateway relays clients of RocketMQ's remoting protocol to the servers. `Upstream` is its connection to
+//! one broker or filter server on behalf of one client. It connects on demand, queues requests meanwhile, and tracks
+//! the requests in flight, so that they can be answered with an error if the connection ends.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -17,15 +18,16 @@ use crate::gateway::addresses::{Addresses, Target};
 use crate::gateway::dial::{ClientDialer, ServerConnection};
 use crate::gateway::request::{Refusal, Request};
 
-/// Equals a broker's limit for one connection.
+/// With this many unanswered requests, the upstream counts as congested. It equals a broker's limit for one connection.
 const MAX_IN_FLIGHT: usize = 65_536;
 
 enum State {
     Disconnected,
     Connecting(BoxFuture<'static, Result<ServerConnection, Refusal>>),
     Connected(ServerConnection),
-    /// The connection takes no more requests, and ends when only long polls are in flight or the timer expires. New
-    /// requests are queued meanwhile, so that no send overtakes an earlier one.
+    /// The connection is being drained. It takes no more requests, and closes once only long polls are in flight, or
+    /// when the timer expires. New requests wait until then for the next connection, so that no send overtakes an
+    /// earlier one.
     Retiring(ServerConnection, Pin<Box<Sleep>>),
 }
 
@@ -117,8 +119,8 @@ impl Upstream {
         self.in_flight.is_empty() && self.has_written_all()
     }
 
-    /// Retires the connection if the target has moved to another address. Keeps it while the target has no known
-    /// address, since it may still work.
+    /// Retires the connection if the target (such as "the master") now has another address. Keeps it while the target
+    /// has no known address, since it may still work.
     pub(super) fn follow_topology(&mut self, addresses: &Addresses<'_>) {
         if let State::Connected(connection) = &self.state
             && addresses
@@ -186,8 +188,8 @@ impl Upstream {
                 return Poll::Ready(EndReason::Retired);
             }
             if deadline.poll_unpin(cx).is_ready() {
-                // Reset the connection to discard unsent data. A former master that comes back must not get sends that
-                // the client has long since repeated.
+                // The connection has not drained in time. Reset it to discard unsent data: if the server is a hung
+                // former master and recovers, it must not get sends that the client has since repeated elsewhere.
                 connection.stream.reset_on_drop();
                 self.state = State::Disconnected;
                 return Poll::Ready(EndReason::Lost);

@@ -1,4 +1,8 @@
-//! Metrics and health of a proxy.
+//! Metrics and health of a proxy, served through the trait `Monitored`: `figures` writes the metrics, and `trouble`
+//! returns the current health problem.
+//!
+//! *SDKs* are RocketMQ 5 gRPC clients. *Classic* clients use RocketMQ's older TCP protocol, and are relayed by the
+//! proxy's *gateway*.
 
 use std::fmt;
 use std::sync::Arc;
@@ -111,8 +115,9 @@ impl Monitored for EmbeddedProxy {
         Trouble::readiness(self.trouble())
     }
 
-    /// A proxy problem makes the broker unready only during shutdown, because the broker still serves its other
-    /// clients.
+    /// While the proxy drains for a shutdown, its problem makes the broker unready. Otherwise the problem is marked as
+    /// `waiting`, so that it is reported but the broker stays ready: it still serves the clients that do not use the
+    /// proxy.
     fn trouble(&self) -> Option<Trouble> {
         if self.0.draining.is_cancelled() {
             return self.0.trouble();

@@ -1,4 +1,7 @@
 //! Starts and stops a proxy: binds its port, builds the shared state, and spawns its background tasks.
+//!
+//! The proxy translates the calls of RocketMQ 5 gRPC clients into broker requests. Its optional gateway also relays
+//! clients of RocketMQ's older TCP protocol ("remoting") to the brokers and name servers.
 
 mod metrics;
 mod reports;
@@ -51,7 +54,7 @@ pub enum StartError {
 #[derive(Debug, Clone, Copy)]
 pub struct Proxy;
 
-/// A running proxy. It continues when this is dropped.
+/// A handle to a running proxy. Dropping the handle does not stop the proxy.
 pub struct Running {
     address: SocketAddr,
     proxy: Arc<ProxyState>,
@@ -81,7 +84,7 @@ impl Proxy {
             timings,
         )?;
         let connector = Arc::new(Connector::new(&settings, host.local_brokers.clone()));
-        let prober = connector.client(Arc::new(NoServerRequests))?;
+        let probe_client = connector.client(Arc::new(NoServerRequests))?;
         let local_brokers = connector.local_brokers.clone();
         let context = Context::new(config, timings, Arc::new(routes), connector);
         let listener = Listener::from(listen(settings.listen_addr()?)?);
@@ -107,16 +110,17 @@ impl Proxy {
             proxy.clone(),
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
-        // Other servers in this process recommend this port when they warn of a gRPC client on a remoting port.
+        // Publish the port within this process. If a gRPC client connects to a broker's or name server's port by
+        // mistake, that server's warning can then name the right port.
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
-        let reporter = Client::new(ClientConfig {
+        let name_server_client = Client::new(ClientConfig {
             tls: settings.client_tls(),
             ..ClientConfig::default()
         })?;
         tasks.spawn(reports::run(
             proxy.clone(),
-            reporter,
+            name_server_client,
             settings.name_servers()?,
             address,
         ));
@@ -130,12 +134,17 @@ impl Proxy {
                 .clone()
                 .run_until_cancelled_owned(context.routes.clone().maintain()),
         );
-        let watch = proxy
-            .reachability
-            .clone()
-            .watch(context.routes.clone(), prober, timings);
-        tasks.spawn(stopping.clone().run_until_cancelled_owned(watch));
-        tasks.spawn(context.sessions.clone().expire(timings.linger));
+        let reachability_checks =
+            proxy
+                .reachability
+                .clone()
+                .watch(context.routes.clone(), probe_client, timings);
+        tasks.spawn(
+            stopping
+                .clone()
+                .run_until_cancelled_owned(reachability_checks),
+        );
+        tasks.spawn(context.sessions.clone().expire_lingering(timings.linger));
         if let Some(release) = host.release_free_memory {
             tasks.spawn(stopping.clone().run_until_cancelled_owned(async move {
                 context

@@ -25,18 +25,19 @@ pub(crate) async fn run(
 ) {
     let address = reported_address(address, &name_servers).await;
     let report_to_all = || {
-        let request =
-            Command::request(request::REPORT_PROXY).with_body(report(&proxy, address).to_wire());
-        let time = proxy.context.timings.name_server_timeout;
+        let request = Command::request(request::REPORT_PROXY)
+            .with_body(build_report(&proxy, address).to_wire());
+        let timeout = proxy.context.timings.name_server_timeout;
         join_all(
             name_servers
                 .iter()
-                .map(|server| client.call(server, request.clone(), time)),
+                .map(|server| client.call(server, request.clone(), timeout)),
         )
     };
-    // Shutdown has two stages. Restarting the loop when draining begins reports that state at once.
-    for stage in [&proxy.draining, &proxy.context.stopping] {
-        let repeat = async {
+    // Run the report loop twice: until the proxy begins draining, and then until it stops. The second run starts with a
+    // report, so the name servers learn of the draining at once.
+    for shutdown_signal in [&proxy.draining, &proxy.context.stopping] {
+        let report_loop = async {
             loop {
                 // Warn only of `SYSTEM_ERROR`. A name server of RocketMQ or of an earlier release does not know this
                 // request, and answers with another code.
@@ -51,23 +52,24 @@ pub(crate) async fn run(
                 sleep(proxy.context.timings.report_interval).await;
             }
         };
-        let _: Option<()> = stage.run_until_cancelled(repeat).await;
+        let _: Option<()> = shutdown_signal.run_until_cancelled(report_loop).await;
     }
     report_to_all().await;
     client.close_all();
 }
 
-/// The address to report. A name server replaces an unspecified IP by the sender's. If one is reached over loopback,
-/// the real IP is filled in here, or the proxy would be listed twice.
+/// The address to report. A name server replaces an unspecified IP (0.0.0.0) by the sender's IP. A name server reached
+/// over loopback would thus record a different IP than the others, and the proxy would be listed twice. In that case
+/// the machine's real IP is filled in here.
 async fn reported_address(mut address: SocketAddr, name_servers: &[String]) -> SocketAddr {
-    let aliases = name_servers.iter().map(|server| is_loopback_alias(server));
-    if address.ip().is_unspecified() && join_all(aliases).await.contains(&true) {
+    let loopback_checks = name_servers.iter().map(|server| is_loopback_alias(server));
+    if address.ip().is_unspecified() && join_all(loopback_checks).await.contains(&true) {
         address.set_ip(own_ip_towards(name_servers).await);
     }
     address
 }
 
-fn report(proxy: &ProxyState, address: SocketAddr) -> ProxyReport {
+fn build_report(proxy: &ProxyState, address: SocketAddr) -> ProxyReport {
     let limit = proxy.context.config.grpc.max_connections;
     let connections = proxy.connection_count();
     let clients = proxy.context.sessions.members().len();

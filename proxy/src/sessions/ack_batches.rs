@@ -1,9 +1,10 @@
 //! Batches a gRPC client's concurrent acknowledgements into one request to the broker. SDKs make a separate call for
 //! each message.
 //!
-//! The first acknowledgement opens a batch, lets the other ready calls of its connection run, and sends what has joined. No timer is
-//! involved. The answer to a batch does not say which handle was stale, so after anything but full success each acknowledgement is
-//! repeated alone. That is harmless, because a broker confirms a repeated acknowledgement.
+//! The first acknowledgement opens a batch, yields so that the other ready calls of its connection can join, and then
+//! sends the batch. No timer is involved. If a receipt handle has expired, the broker's answer does not say which one.
+//! So after anything but full success, each acknowledgement is repeated alone, which is harmless because
+//! acknowledgements are idempotent.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -20,7 +21,8 @@ use tokio::time::Instant;
 
 /// The maximum number of a client's batches that can be joined at one time. This keeps the search for a batch short.
 const MAX_OPEN_BATCHES: usize = 16;
-/// An item of the request has one bit for each offset between its first and its last, so it covers at most this many offsets.
+/// A batch request consists of *items*, each with a bitmap of acknowledged offsets in one queue. To keep the bitmaps
+/// small, an item spans at most this many offsets.
 const ITEM_SPAN: i64 = 1024;
 
 /// The batches of one client on one connection. Each belongs to the call that has opened it, and ends if that call is cancelled.
@@ -32,7 +34,7 @@ pub(crate) struct Ack<'a> {
     pub(crate) group: &'a str,
     pub(crate) topic: &'a str,
     pub(crate) handle: ReceiptHandle<'a>,
-    /// The date and the signature of its call.
+    /// The authentication headers of the gRPC call: its date, and the signature of that date.
     pub(crate) date_and_signature: &'a Option<(String, String)>,
     pub(crate) deadline: Instant,
 }
@@ -53,7 +55,7 @@ struct Entry {
     confirm: oneshot::Sender<()>,
 }
 
-/// What the messages of one item of the request have in common.
+/// The receipt handle fields that all messages of one item share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ItemKey {
     queue_id: i32,
@@ -75,13 +77,14 @@ impl AckBatches {
     ) -> bool {
         let (confirm, confirmed) = oneshot::channel();
         if let Some(batch) = self.join_or_open(&ack, confirm) {
-            // Boxed, so that the calls that only join stay small.
+            // Boxed, so that the futures of the calls that only join a batch stay small.
             Box::pin(batch.send(call_broker)).await;
         }
         confirmed.await.is_ok()
     }
 
-    /// Adds `ack` to a matching batch, or opens a new one. Returns a new batch, which the caller must send.
+    /// Adds `ack` to a matching batch and returns `None`, or opens a new batch and returns it. The caller must then
+    /// send that batch.
     fn join_or_open(&self, ack: &Ack<'_>, confirm: oneshot::Sender<()>) -> Option<Arc<Batch>> {
         let handle = &ack.handle;
         let entry = Entry {
@@ -141,7 +144,7 @@ impl Batch {
             return;
         }
         let request = self.request(&entries);
-        // Later acknowledgements open a new batch.
+        // Dropping the only strong reference closes the batch, so later acknowledgements open a new one.
         drop(self);
         let deadline = entries
             .iter()

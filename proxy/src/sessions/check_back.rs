@@ -16,9 +16,11 @@ use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 /// An upper bound on the bytes that the topic and the transaction id add to the message.
 const CHECK_OVERHEAD: usize = 1024;
 
-/// Forwards the check that a broker has sent for `addressee`. The broker picks any producer of the topic, which may
-/// have no stream or no transaction checker. So another producer at this proxy is preferred if it has a stream and has
-/// sent transactions.
+/// Forwards the check that a broker has sent for the client `addressee`. A `Member` is a gRPC client of this proxy.
+///
+/// The broker picks any producer of the topic, which may have no open stream or no transaction checker. If the
+/// addressee lacks a stream or has never sent a transaction, the check goes to a producer at this proxy that has a
+/// stream, preferably one that has sent transactions.
 pub(crate) fn forward_check(
     request: &Command,
     addressee: &Member,
@@ -36,6 +38,7 @@ pub(crate) fn forward_check(
         queue_offset: header.tran_state_table_offset,
         broker: header.bname.unwrap_or_default(),
     };
+    // The topic is left out here, and set below to the name that the chosen client uses.
     let Ok(mut message) =
         message::from_record(&record, &None, &mut message::HostTextCache::default())
     else {
@@ -46,9 +49,9 @@ pub(crate) fn forward_check(
         );
     };
     let len = message.encoded_len() + CHECK_OVERHEAD;
-    // Returns whether a client has sent transactions, with its stream and its name for the topic. `None` if the client
-    // does not publish to the topic, has no stream, or cannot receive a message of this size.
-    let stream_of = |member: &Member| {
+    // Returns `(has sent transactions, (stream, topic as the client names it))`. `None` if the client does not publish
+    // to the topic, has no stream, or cannot receive a message of this size.
+    let candidate_of = |member: &Member| {
         let activity = member.activity.lock();
         let requested_name = &activity
             .published
@@ -64,15 +67,15 @@ pub(crate) fn forward_check(
             (activity.stream.clone()?, resource),
         ))
     };
-    let addressee_stream = stream_of(addressee);
-    let best = match &addressee_stream {
-        Some((true, _)) => addressee_stream,
+    let addressee_candidate = candidate_of(addressee);
+    let best = match &addressee_candidate {
+        Some((true, _)) => addressee_candidate,
         // `max_by_key` returns the last of equals, so the addressee wins a tie.
         _ => all_members()
             .iter()
-            .filter_map(|member| stream_of(member))
-            .chain(addressee_stream)
-            .max_by_key(|(sends, _)| *sends),
+            .filter_map(|member| candidate_of(member))
+            .chain(addressee_candidate)
+            .max_by_key(|(sends_transactions, _)| *sends_transactions),
     };
     let is_forwarded = best.is_some_and(|(_, (stream, resource))| {
         message.topic = Some(resource);

@@ -86,7 +86,9 @@ pub(crate) struct Member {
     pub(crate) version: String,
     /// When this proxy first saw the client.
     started_ms: i64,
-    pub(crate) has_ignored_namespace: AtomicBool,
+    /// Whether the proxy has already logged that it ignores this client's namespace.
+    pub(crate) has_warned_of_namespace: AtomicBool,
+    /// The memory charged for this client's topics and filters.
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
     /// Notified when the client's topics may have changed.
@@ -103,14 +105,15 @@ impl Member {
             language: language_of(headers.language.text()),
             version: headers.client_version.text().chars().take(32).collect(),
             started_ms: Clock::system().now_ms(),
-            has_ignored_namespace: AtomicBool::new(false),
+            has_warned_of_namespace: AtomicBool::new(false),
             subscription_bytes: ByteCount::default(),
             activity: Mutex::default(),
             topics_changed: Notify::new(),
         }
     }
 
-    /// Whether the client's SDK accepts a message of this encoded length. A larger one would fail the whole call.
+    /// Whether the client's SDK accepts a message of this encoded length. The .NET, Node.js and Rust SDKs keep gRPC's
+    /// default limit, and a larger message would fail their whole call.
     pub(crate) fn can_receive(&self, len: usize) -> bool {
         len <= DEFAULT_GRPC_MESSAGE_LIMIT
             || !matches!(
@@ -127,6 +130,7 @@ impl Member {
         let started = self.started_ms.to_string();
         let properties = [
             (ConsumerRunningInfo::CONSUME_TYPE, consume_type.as_str()),
+            // Marks the client as a POP consumer.
             (ConsumerRunningInfo::RECEIVES, "true"),
             (ConsumerRunningInfo::CLIENT_VERSION, &self.version),
             (ConsumerRunningInfo::CONSUMER_START_TIMESTAMP, &started),

@@ -1,6 +1,7 @@
-//! The proxy's session for one gRPC producer or consumer. A session has its own connection to each broker that it uses,
-//! so brokers list it like any other client. It *lingers* for a while after the client's connections end, because a
-//! load balancer may open a connection for each call.
+//! The proxy's sessions, one for each gRPC producer or consumer, and the handler of the requests that brokers send to a
+//! session. A session has its own connection to each broker that it uses, so brokers list it like any other client.
+//! It *lingers* (is kept) for a while after the client's connections end, because a load balancer may open a new
+//! connection for each call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +23,9 @@ use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) struct Session {
     sessions: Weak<Sessions>,
+    /// The client's identity and state.
     pub(crate) member: Arc<Member>,
+    /// This session's connections to the brokers.
     pub(crate) brokers: Client,
     /// The round-robin counter for choosing a queue to send to.
     pub(crate) queue_counter: AtomicUsize,
@@ -43,14 +46,14 @@ impl Drop for Session {
     }
 }
 
-/// All sessions. Each lives as long as a connection or a call has it, or it lingers.
+/// The registry of sessions. A session lives while a connection or a call holds a reference to it, or while it lingers.
 pub(crate) struct Sessions {
     all: Mutex<HashMap<Identity, Weak<Session>>>,
     /// The lingering sessions, each with the time when its last connection ended. Never lock this while holding `all`,
     /// because dropping a session locks `all`.
     lingering: Mutex<HashMap<Identity, (Arc<Session>, Instant)>>,
     connector: Arc<Connector>,
-    /// `grpcMaxConnections`.
+    /// The maximum number of sessions (`grpcMaxConnections`).
     limit: usize,
     stopping: CancellationToken,
 }
@@ -83,17 +86,17 @@ impl Sessions {
     }
 
     /// Ends the sessions that have lingered long enough, and all of them when the proxy stops.
-    pub(crate) async fn expire(self: Arc<Self>, time: Duration) {
+    pub(crate) async fn expire_lingering(self: Arc<Self>, linger_time: Duration) {
         let lingering = &self.lingering;
         while self
             .stopping
-            .run_until_cancelled(sleep(time / 8))
+            .run_until_cancelled(sleep(linger_time / 8))
             .await
             .is_some()
         {
             lingering
                 .lock()
-                .retain(|_, (_, since)| since.elapsed() < time);
+                .retain(|_, (_, since)| since.elapsed() < linger_time);
         }
         lingering.lock().clear();
     }
@@ -107,6 +110,7 @@ impl Sessions {
         }
     }
 
+    /// Returns the client's session, and creates it if there is none.
     pub(crate) fn open(
         self: &Arc<Self>,
         identity: &Identity,
@@ -144,16 +148,16 @@ impl Sessions {
         Ok(session)
     }
 
-    /// The number of clients whose namespace is ignored.
+    /// The number of clients that have set a namespace which the proxy ignores.
     pub(crate) fn ignored_namespace_count(&self) -> usize {
         let members = self.members().into_iter();
         members
-            .filter(|member| member.has_ignored_namespace.load(Ordering::Relaxed))
+            .filter(|member| member.has_warned_of_namespace.load(Ordering::Relaxed))
             .count()
     }
 
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {
-        // Upgrade outside the lock, because dropping a session takes it.
+        // Upgrade outside the lock: an upgraded reference may become the last one, and dropping a session locks `all`.
         let all: Vec<_> = self.all.lock().values().cloned().collect();
         all.iter()
             .filter_map(|session| Some(session.upgrade()?.member.clone()))
@@ -182,8 +186,8 @@ impl ServerRequests for BrokerRequests {
                     Command::response_to(&request, response::SUCCESS).with_body(info.to_wire()),
                 );
             }
-            // The broker manages offsets and distributes messages for these clients, so its notices about them need no
-            // action.
+            // Other requests, such as notifications about rebalancing or offsets, need no action: for gRPC clients the
+            // broker itself manages offsets and distributes messages.
             _ => answers.refuse(
                 request.id(),
                 response::REQUEST_CODE_NOT_SUPPORTED,

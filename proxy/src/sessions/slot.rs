@@ -1,4 +1,5 @@
-//! Tracks the gRPC clients on one proxy connection. Each has a *slot*, which keeps its session alive.
+//! Tracks the gRPC clients on one proxy connection. A client's `Session` is its state in the proxy, which can outlive a
+//! connection. Its *slot* represents it on this connection, and keeps the session alive.
 //!
 //! At first a slot lasts only as long as the client's calls, so that unauthorized clients hold no resources. Once a
 //! broker has allowed a call, the client is *admitted*: its slot stays until it is idle, the connection ends, or one of
@@ -26,7 +27,8 @@ pub(crate) struct ClientSlot {
     /// The first broker that has accepted the client's account. Other brokers may have other accounts.
     authenticating_broker: OnceLock<Arc<str>>,
     is_admitted: AtomicBool,
-    /// Carries the refusal that has revoked this slot.
+    /// Carries the refusal that has revoked this slot. Holding the receiver here makes the channel close when the slot
+    /// is dropped.
     revocation: (
         watch::Sender<Option<Refusal>>,
         watch::Receiver<Option<Refusal>>,
@@ -73,7 +75,7 @@ impl ClientSlot {
             return false;
         }
         if let Some(slots) = self.slots.upgrade() {
-            slots.keep(self);
+            slots.keep_alive(self);
         }
         true
     }
@@ -97,17 +99,18 @@ impl ClientSlot {
         }
     }
 
-    /// Spawns `watch`, and revokes the slot when it returns. The task ends early if the slot is dropped.
+    /// Spawns `until_denied`, and revokes the slot with the refusal that it returns. The task ends early if the slot is
+    /// dropped.
     pub(crate) fn revoke_after(
         self: &Arc<Self>,
-        watch: impl Future<Output = Refusal> + Send + 'static,
+        until_denied: impl Future<Output = Refusal> + Send + 'static,
     ) {
         let slot = Arc::downgrade(self);
         let sender = self.revocation.0.clone();
         tokio::spawn(async move {
             let refusal = tokio::select! {
                 () = sender.closed() => return,
-                refusal = watch => refusal,
+                refusal = until_denied => refusal,
             };
             if let Some(slot) = slot.upgrade()
                 && let Some(slots) = slot.slots.upgrade()
@@ -120,7 +123,7 @@ impl ClientSlot {
     }
 }
 
-/// One client on one connection.
+/// What a call holds of its client while it runs.
 pub(crate) struct ClientBinding {
     pub(crate) session: Arc<Session>,
     pub(crate) slot: Arc<ClientSlot>,
@@ -133,7 +136,7 @@ struct SlotEntry {
     /// Keeps the slot alive between calls. Must not be dropped while `bindings` is locked, because dropping a slot
     /// takes that lock.
     admitted_slot: Option<Arc<ClientSlot>>,
-    /// Whether the client has made a call since the last `forget_unused`.
+    /// Whether the client has made a call since the last check for idle clients.
     is_used: bool,
 }
 
@@ -185,7 +188,7 @@ impl ClientSlots {
     }
 
     /// Keeps a slot until it is idle or the connection ends.
-    fn keep(&self, slot: &Arc<ClientSlot>) {
+    fn keep_alive(&self, slot: &Arc<ClientSlot>) {
         if let Some(entry) = self.bindings.lock().get_mut(&slot.identity)
             && std::ptr::eq(entry.slot.as_ptr(), &**slot)
         {
@@ -211,12 +214,12 @@ impl ClientSlots {
             .any(|entry| entry.admitted_slot.is_some())
     }
 
-    /// Forgets the clients that have made no call since the last time.
-    pub(crate) fn forget_unused(&self) {
+    /// Forgets the clients that have made no call since this method last ran.
+    pub(crate) fn forget_idle_clients(&self) {
         let unused: Vec<_> = self
             .bindings
             .lock()
-            .extract_if(|_, binding| !std::mem::take(&mut binding.is_used))
+            .extract_if(|_, entry| !std::mem::take(&mut entry.is_used))
             .collect();
         // Dropped after the lock is released, because dropping a slot takes that lock.
         drop(unused);
@@ -226,9 +229,9 @@ impl ClientSlots {
     /// reconnect.
     pub(crate) fn close(&self) {
         let bindings = std::mem::take(&mut *self.bindings.lock());
-        for binding in bindings.into_values() {
-            if binding.admitted_slot.is_some() {
-                self.sessions.linger(binding.session);
+        for entry in bindings.into_values() {
+            if entry.admitted_slot.is_some() {
+                self.sessions.linger(entry.session);
             }
         }
     }

@@ -16,18 +16,19 @@ use crate::transport::port::ProxyState;
 use crate::transport::threads::ConnectionThreads;
 use crate::transport::{protocols, proxy_protocol};
 
-/// Accepts connections until the proxy stops. `tasks` tracks them, and the listener.
+/// Spawns the loop that accepts connections until the proxy stops. Waiting on `tasks` waits for that loop and for all
+/// connections.
 pub(crate) fn start_accepting(proxy: Arc<ProxyState>, listener: Listener, tasks: TaskTracker) {
-    let listening = tasks.token();
+    let accept_loop_token = tasks.token();
     tokio::spawn(async move {
         let context = &proxy.context;
         let mut threads = ConnectionThreads::new();
         let accepting = accept(&proxy, listener, &tasks, &mut threads);
         context.stopping.run_until_cancelled(accepting).await;
-        // Keep the threads for a while: long polls at brokers outlive their calls, and must release the messages that
-        // they get.
+        // A long poll at a broker may outlive the client call that started it. If it then gets messages, it has to hand
+        // them back to the broker. So keep the connection threads running until all such polls have ended.
         let poll_drain_time = context.timings.poll + context.timings.poll_grace;
-        drop((proxy, listening));
+        drop((proxy, accept_loop_token));
         tasks.wait().await;
         tokio::time::sleep(poll_drain_time).await;
         drop(threads);
@@ -46,7 +47,8 @@ async fn accept(
             Ok((stream, peer)) => {
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 let permit = proxy.connection_permits.clone().try_acquire_owned().ok();
-                // A connection beyond the limit stays for a moment, so that its client learns the reason.
+                // A connection beyond the limit is still served briefly, so that its client gets an error with the
+                // reason. The `eviction` token ends it early if too many such connections pile up.
                 let eviction = permit.is_none().then(|| over_limit.add());
                 let serve = serve(proxy.clone(), stream, peer, permit);
                 threads.spawn(tasks.track_future(async move {
@@ -65,26 +67,33 @@ async fn accept(
     }
 }
 
-/// Finds out who the client of a connection is, and serves it.
+/// Determines the client's real address, and then serves the connection. `permit` is `None` if the connection exceeds
+/// the limit.
 async fn serve(
     proxy: Arc<ProxyState>,
     stream: TcpStream,
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
-    // Re-register the socket with this thread's runtime.
+    // The socket was accepted on another thread. Re-register it with this thread's runtime.
     let mut stream = match stream.into_std().and_then(TcpStream::from_std) {
         Ok(stream) => stream,
         Err(error) => return tracing::warn!(%error, "the proxy cannot accept connections"),
     };
-    let client = proxy_protocol::read_client_address(
+    let reading_address = proxy_protocol::read_client_address(
         &mut stream,
         peer,
         &proxy.context.config.grpc.balancers,
         proxy.context.timings.handshake,
     );
-    match proxy.context.stopping.run_until_cancelled(client).await {
+    match proxy
+        .context
+        .stopping
+        .run_until_cancelled(reading_address)
+        .await
+    {
         Some(Ok(Some(client))) => protocols::serve(proxy, stream, client, permit).await,
+        // The PROXY header is not acceptable. Warn at most once per `warning_interval`.
         Some(Err(error))
             if is_due(
                 &proxy.last_header_warning,

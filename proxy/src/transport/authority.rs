@@ -2,9 +2,11 @@
 //! SDKs put their whole list of endpoints there, which the crate `h2` rejects by resetting the stream. The proxy does
 //! not use the value.
 //!
-//! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered. A Huffman-coded
-//! value is turned into a plain one, which decodes shorter. The server's HPACK table then evicts old entries later than
-//! the client's, which changes no index.
+//! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered.
+//!
+//! If the value was Huffman-coded, its Huffman flag is cleared, so the server sees a shorter value than the client
+//! sent. That is harmless for HPACK's dynamic table. The smaller entry only makes the server evict old entries later
+//! than the client does, and since indexes count from the newest entry, both sides still agree on them.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -25,22 +27,22 @@ const PRIORITY_LEN: usize = 5;
 // RFC 7541, section 5.2 and the appendices.
 const HUFFMAN: u8 = 0x80;
 /// The index of `:authority` in HPACK's static table.
-const NAME_INDEX: usize = 1;
-const NAME: &[u8] = b":authority";
-const NAME_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
+const AUTHORITY_INDEX: usize = 1;
+const AUTHORITY: &[u8] = b":authority";
+const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
 /// A connection whose requests all have a valid `:authority`.
 pub(crate) struct AuthorityRewriter {
     stream: Stream,
     /// The first byte, which protocol detection has consumed and which is replayed.
-    unread: Option<u8>,
+    first_byte: Option<u8>,
     frames: FrameScanner,
 }
 
 impl AuthorityRewriter {
     pub(crate) fn new(stream: Stream, first_byte: u8) -> Self {
         Self {
-            unread: Some(first_byte),
+            first_byte: Some(first_byte),
             stream,
             frames: FrameScanner::new(),
         }
@@ -50,16 +52,17 @@ impl AuthorityRewriter {
 /// Finds the header blocks among the bytes of a connection. Whatever is malformed is left for `h2` to refuse.
 #[derive(Default)]
 struct FrameScanner {
-    /// What has arrived of the next frame's header, with the length of its padding.
+    /// The bytes received so far of the next frame's header. For a padded HEADERS frame, this includes the pad length
+    /// byte that follows the header.
     header: Vec<u8>,
     /// The remaining bytes of the current frame: before its header block, in the block, and after it.
-    before: usize,
-    block: usize,
-    after: usize,
-    field: HpackState,
+    left_before_block: usize,
+    left_in_block: usize,
+    left_after_block: usize,
+    hpack: HpackState,
 }
 
-/// Takes up to `left` bytes, and counts them off.
+/// Splits up to `left` bytes off the front of `bytes`, and subtracts their number from `left`.
 fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
     let len = bytes.len().min(*left);
     *left -= len;
@@ -69,26 +72,27 @@ fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
 impl FrameScanner {
     fn new() -> Self {
         Self {
-            before: PREFACE_LEN,
+            left_before_block: PREFACE_LEN,
             ..Self::default()
         }
     }
 
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         loop {
-            take(&mut bytes, &mut self.before);
-            self.field.rewrite(take(&mut bytes, &mut self.block));
-            take(&mut bytes, &mut self.after);
+            take(&mut bytes, &mut self.left_before_block);
+            self.hpack
+                .rewrite(take(&mut bytes, &mut self.left_in_block));
+            take(&mut bytes, &mut self.left_after_block);
             let Some(byte) = bytes.split_off_first_mut() else {
                 return;
             };
             self.header.push(*byte);
-            self.begin_frame_if_known();
+            self.begin_frame_if_header_complete();
         }
     }
 
-    fn begin_frame_if_known(&mut self) {
-        let Some((&[high, middle, low, kind, flags, ..], padding)) =
+    fn begin_frame_if_header_complete(&mut self) {
+        let Some((&[high, middle, low, kind, flags, ..], pad_length_byte)) =
             self.header.split_first_chunk::<FRAME_HEADER_LEN>()
         else {
             return;
@@ -96,18 +100,20 @@ impl FrameScanner {
         let len = u32::from_be_bytes([0, high, middle, low]) as usize;
         match kind {
             // Wait for one more byte, the length of the padding.
-            HEADERS if flags & PADDED != 0 && padding.is_empty() => return,
+            HEADERS if flags & PADDED != 0 && pad_length_byte.is_empty() => return,
             HEADERS => {
-                self.before = if flags & PRIORITY == 0 {
+                self.left_before_block = if flags & PRIORITY == 0 {
                     0
                 } else {
                     PRIORITY_LEN
                 };
-                self.after = padding.first().map_or(0, |len| usize::from(*len));
-                self.block = len.saturating_sub(padding.len() + self.before + self.after);
+                self.left_after_block = pad_length_byte.first().map_or(0, |len| usize::from(*len));
+                self.left_in_block = len.saturating_sub(
+                    pad_length_byte.len() + self.left_before_block + self.left_after_block,
+                );
             }
-            CONTINUATION => self.block = len,
-            _ => self.after = len,
+            CONTINUATION => self.left_in_block = len,
+            _ => self.left_after_block = len,
         }
         self.header.clear();
     }
@@ -125,7 +131,8 @@ enum HpackState {
         shift: u32,
     },
     NameLength,
-    /// `expected` is the rest of `:authority`, as long as the name agrees with it.
+    /// A byte of a literal header name. While the name matches `:authority` so far, `expected` holds the bytes still to
+    /// match. After a mismatch it is `None`.
     Name {
         left: usize,
         expected: Option<&'static [u8]>,
@@ -141,8 +148,8 @@ enum HpackState {
 
 #[derive(Clone, Copy)]
 enum IntegerKind {
-    /// The index of a whole field, or a new size of the table.
-    Alone,
+    /// An integer that no name or value follows: the index of a whole field, or a table size update.
+    Standalone,
     NameIndex,
     NameLength {
         expected: &'static [u8],
@@ -154,7 +161,7 @@ enum IntegerKind {
 
 impl IntegerKind {
     /// Reads the first byte, of which the bits of `mask` belong to the integer.
-    fn begin(self, byte: u8, mask: u8) -> HpackState {
+    fn read_first_byte(self, byte: u8, mask: u8) -> HpackState {
         let value = usize::from(byte & mask);
         if byte & mask == mask {
             HpackState::Integer {
@@ -163,17 +170,17 @@ impl IntegerKind {
                 shift: 0,
             }
         } else {
-            self.end(value)
+            self.state_after(value)
         }
     }
 
     /// The state that follows a complete integer. A name index of 0 means that a literal name follows.
-    fn end(self, value: usize) -> HpackState {
+    fn state_after(self, value: usize) -> HpackState {
         match (self, value) {
-            (Self::Alone, _) | (Self::ValueLength { .. }, 0) => HpackState::Start,
+            (Self::Standalone, _) | (Self::ValueLength { .. }, 0) => HpackState::Start,
             (Self::NameIndex, 0) => HpackState::NameLength,
             (Self::NameIndex, index) => HpackState::ValueLength {
-                is_authority: index == NAME_INDEX,
+                is_authority: index == AUTHORITY_INDEX,
             },
             (Self::NameLength { .. }, 0) => HpackState::ValueLength {
                 is_authority: false,
@@ -215,10 +222,10 @@ impl HpackState {
             // The high bits select, in this order: an indexed field, a literal that is added to the table, a table size
             // update, and a literal that is not added.
             Self::Start => match *byte {
-                0x80.. => IntegerKind::Alone.begin(*byte, 0x7F),
-                0x40..0x80 => IntegerKind::NameIndex.begin(*byte, 0x3F),
-                0x20..0x40 => IntegerKind::Alone.begin(*byte, 0x1F),
-                ..0x20 => IntegerKind::NameIndex.begin(*byte, 0x0F),
+                0x80.. => IntegerKind::Standalone.read_first_byte(*byte, 0x7F),
+                0x40..0x80 => IntegerKind::NameIndex.read_first_byte(*byte, 0x3F),
+                0x20..0x40 => IntegerKind::Standalone.read_first_byte(*byte, 0x1F),
+                ..0x20 => IntegerKind::NameIndex.read_first_byte(*byte, 0x0F),
             },
             Self::Integer {
                 meaning,
@@ -227,7 +234,7 @@ impl HpackState {
             } => {
                 let value = value.saturating_add(usize::from(*byte & 0x7F).unbounded_shl(shift));
                 if *byte & 0x80 == 0 {
-                    return meaning.end(value);
+                    return meaning.state_after(value);
                 }
                 Self::Integer {
                     meaning,
@@ -237,11 +244,11 @@ impl HpackState {
             }
             Self::NameLength => {
                 let expected = if *byte & HUFFMAN == 0 {
-                    NAME
+                    AUTHORITY
                 } else {
-                    NAME_IN_HUFFMAN
+                    AUTHORITY_IN_HUFFMAN
                 };
-                IntegerKind::NameLength { expected }.begin(*byte, !HUFFMAN)
+                IntegerKind::NameLength { expected }.read_first_byte(*byte, !HUFFMAN)
             }
             Self::Name { left: 1, expected } => Self::ValueLength {
                 is_authority: expected == Some(&[*byte]),
@@ -254,13 +261,13 @@ impl HpackState {
                 if is_authority {
                     *byte &= !HUFFMAN;
                 }
-                IntegerKind::ValueLength { is_authority }.begin(*byte, !HUFFMAN)
+                IntegerKind::ValueLength { is_authority }.read_first_byte(*byte, !HUFFMAN)
             }
             Self::Value { left, is_authority } => {
                 if is_authority {
                     *byte = b'x';
                 }
-                IntegerKind::ValueLength { is_authority }.end(left - 1)
+                IntegerKind::ValueLength { is_authority }.state_after(left - 1)
             }
         }
     }
@@ -272,12 +279,13 @@ impl AsyncRead for AuthorityRewriter {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let earlier = buffer.filled().len();
-        match self.unread.take_if(|_| buffer.remaining() > 0) {
+        let already_filled = buffer.filled().len();
+        match self.first_byte.take_if(|_| buffer.remaining() > 0) {
             Some(byte) => buffer.put_slice(&[byte]),
             None => ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?,
         }
-        self.frames.rewrite(&mut buffer.filled_mut()[earlier..]);
+        self.frames
+            .rewrite(&mut buffer.filled_mut()[already_filled..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -341,7 +349,7 @@ mod tests {
 
     #[test]
     fn only_the_authority_changes_however_it_is_encoded_and_divided() {
-        let in_huffman = [b"\0\x88", NAME_IN_HUFFMAN].concat();
+        let in_huffman = [b"\0\x88", AUTHORITY_IN_HUFFMAN].concat();
         let long = |letter| [&[0x7F, 0x80, 1][..], &[letter; 255]].concat();
         let values = [
             (b"\x03:;:".to_vec(), b"\x03xxx".to_vec()),

@@ -15,6 +15,7 @@ use crate::wire::memory::CALL_BYTES;
 
 pub(super) struct Connection {
     pub(super) proxy: Arc<ProxyState>,
+    /// The state that the connection's calls share. Its `slots` track the clients that use this connection.
     pub(super) shared: Arc<ConnectionContext>,
     /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
     permit: Option<OwnedSemaphorePermit>,
@@ -25,6 +26,7 @@ pub(super) struct Connection {
 /// Counts a call until it is dropped.
 pub(super) struct OpenCall {
     connection: Arc<Connection>,
+    /// The call's share of the proxy's memory budget, released on drop.
     _overhead: Charge,
 }
 
@@ -53,16 +55,17 @@ impl Connection {
         self.total_calls.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns when the connection has been idle for a whole period, or soon if it is over the connection limit.
+    /// Returns when the connection has had no calls for `timings.idle`. If it is over the connection limit, returns
+    /// after the short `timings.drain` instead.
     pub(super) async fn until_idle(&self) {
         if self.permit.is_none() {
             return sleep(self.proxy.context.timings.drain).await;
         }
         loop {
-            let before = self.total_calls.load(Ordering::Relaxed);
+            let calls_before = self.total_calls.load(Ordering::Relaxed);
             sleep(self.proxy.context.timings.idle).await;
-            self.shared.slots.forget_unused();
-            if self.total_calls.load(Ordering::Relaxed) == before
+            self.shared.slots.forget_idle_clients();
+            if self.total_calls.load(Ordering::Relaxed) == calls_before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
                 return;
@@ -74,7 +77,8 @@ impl Connection {
     /// refused.
     pub(super) async fn until_evictable(&self) {
         loop {
-            // After a refusal, check periodically until a broker has allowed a call of some client on this connection.
+            // Wait until access control refuses a client. Then poll: the connection is safe once any of its clients is
+            // authorized, and until then is evicted if the proxy reaches its limit.
             self.shared.slots.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;
@@ -91,7 +95,7 @@ impl Connection {
     /// Begins a call. The error names the limit that forbids it.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
         self.total_calls.fetch_add(1, Ordering::Relaxed);
-        let others = self.open_calls.fetch_add(1, Ordering::Relaxed);
+        let already_open = self.open_calls.fetch_add(1, Ordering::Relaxed);
         let call = OpenCall {
             connection: self.clone(),
             _overhead: self.proxy.context.memory.overhead.charge(CALL_BYTES),
@@ -99,7 +103,7 @@ impl Connection {
         let limit = self.proxy.context.config.grpc.max_streams;
         match &self.permit {
             None => Err(self.proxy.connection_limit_message()),
-            Some(_) if others >= limit => Err(format!(
+            Some(_) if already_open >= limit => Err(format!(
                 "the connection has {limit} open calls, no more are allowed (grpcMaxConcurrentCallsPerConnection)"
             )),
             Some(_) => Ok(call),

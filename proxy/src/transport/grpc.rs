@@ -26,7 +26,8 @@ use crate::wire::{HEALTH_SERVICE, Outcome, SERVICE};
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
 
-/// Answers one request. The future is boxed, because it would be copied several times on its way to the executor.
+/// Answers one request. The future is boxed, because it would otherwise be copied several times on its way to the
+/// executor.
 pub(super) fn serve(
     connection: Arc<Connection>,
     request: Request<Incoming>,
@@ -78,6 +79,7 @@ async fn dispatch(
         }
         Err(refusal) => {
             proxy.counts.add(method, refusal.code);
+            // `MESSAGE_NOT_FOUND` is the normal end of a receive that found nothing, so it is not logged.
             if refusal.code != code::MESSAGE_NOT_FOUND {
                 let client = headers.client_id.text();
                 let request = headers.request_id.text();
@@ -90,6 +92,7 @@ async fn dispatch(
                     "refused"
                 );
             }
+            // RocketMQ's protocol reports a refusal inside the response message, with gRPC status OK.
             shared.responses.unary(&Outcome {
                 status: refusal.status(),
             })
@@ -101,7 +104,7 @@ async fn dispatch(
 /// A response body: the gRPC messages, followed by trailers with the gRPC status.
 pub(super) struct ResponseBody {
     frames: Frames,
-    /// `None` once the status is sent.
+    /// Keeps the call counted as open on its connection. `None` once the trailers are sent.
     call: Option<OpenCall>,
 }
 

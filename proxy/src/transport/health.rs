@@ -15,6 +15,7 @@ use crate::wire::{HealthCheckRequest, HealthCheckResponse, SERVICE, serving_stat
 
 pub(super) const MAX_REQUEST_BYTES: usize = 1 << 10;
 
+/// Handles a call of the method `Check` or `Watch`.
 pub(super) async fn answer(
     connection: &Arc<Connection>,
     method: &str,
@@ -38,8 +39,8 @@ pub(super) async fn answer(
         code::BAD_REQUEST => tonic::Status::invalid_argument(refusal.message),
         _ => tonic::Status::resource_exhausted(refusal.message),
     })?;
-    let served = SERVICE.trim_matches('/');
-    let is_known_service = request.service.is_empty() || request.service == served;
+    let service_name = SERVICE.trim_matches('/');
+    let is_known_service = request.service.is_empty() || request.service == service_name;
     if method == "Watch" {
         Ok(watch(connection.clone(), is_known_service))
     } else if is_known_service {
@@ -48,7 +49,7 @@ pub(super) async fn answer(
         }))
     } else {
         Err(tonic::Status::not_found(format!(
-            "the only service here is {served}"
+            "the only service here is {service_name}"
         )))
     }
 }
@@ -68,7 +69,7 @@ fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
         let context = &proxy.context;
         loop {
             let has_stopped = context.stopping.is_cancelled();
-            let next_stage = if proxy.draining.is_cancelled() {
+            let next_shutdown_stage = if proxy.draining.is_cancelled() {
                 &context.stopping
             } else {
                 &proxy.draining
@@ -88,7 +89,12 @@ fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
             if has_stopped {
                 return None;
             }
-            let _ = timeout(context.timings.health_watch, next_stage.cancelled()).await;
+            // Poll the status periodically, but wake at once when the proxy begins to drain or to stop.
+            let _ = timeout(
+                context.timings.health_watch,
+                next_shutdown_stage.cancelled(),
+            )
+            .await;
         }
     });
     let end = tonic::Status::unavailable("the proxy stops");

@@ -36,7 +36,7 @@ pub(super) async fn serve(
     if let Err(error) = run_with_calls(|executor| run(&connection, stream, executor)).await
         && !connection.has_had_calls()
     {
-        proxy.log_failure(peer, &error);
+        proxy.log_connection_failure(peer, &error);
     }
     connection.shared.slots.close();
 }

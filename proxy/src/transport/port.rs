@@ -1,5 +1,5 @@
-//! The state shared by all connections on the proxy's port, both gRPC and remoting: the TLS acceptor, the connection
-//! limit, call counts and readiness.
+//! The state shared by all connections on the proxy's port: the TLS acceptor, the connection limit, call counts and
+//! readiness. The port serves both gRPC and remoting, RocketMQ's TCP protocol.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,6 +19,7 @@ use crate::upstream::reachability::Reachability;
 
 pub(crate) struct ProxyState {
     pub(crate) context: Arc<Context>,
+    /// Relays the requests of remoting clients.
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) reachability: Arc<Reachability>,
     pub(super) acceptor: Option<Arc<Acceptor>>,
@@ -55,7 +56,7 @@ impl ProxyState {
         self.context.config.grpc.max_connections - self.connection_permits.available_permits()
     }
 
-    /// Why balancers should send no clients here.
+    /// Why load balancers should send no clients here. `None` if the proxy is ready.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         self.unready_reasons().next()
     }
@@ -77,7 +78,7 @@ impl ProxyState {
             .or_else(|| self.reachability.local_problem())
     }
 
-    pub(super) fn log_failure(&self, peer: SocketAddr, cause: &dyn Display) {
+    pub(super) fn log_connection_failure(&self, peer: SocketAddr, cause: &dyn Display) {
         if is_due(
             &self.last_failure_warning,
             self.context.timings.warning_interval,

@@ -1,5 +1,6 @@
-//! Performs the TLS handshake of a connection to the proxy, and detects its protocol by the first byte: gRPC over
-//! HTTP/2, or RocketMQ's classic remoting protocol, which the gateway relays.
+//! Performs the TLS handshake of a connection to the proxy, and detects its protocol by the first byte. The proxy
+//! serves gRPC over HTTP/2 itself. Clients of RocketMQ's remoting protocol go to its gateway, which relays them to the
+//! servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,10 +19,12 @@ use crate::transport::http2;
 use crate::transport::port::ProxyState;
 use crate::wire::memory::CONNECTION_BYTES;
 
-/// A classic frame begins with its length, which is below 2^24. HTTP/2 begins with `P`.
-const CLASSIC_FIRST_BYTE: u8 = 0;
+/// A remoting frame begins with its 4-byte big-endian length, which is below 2^24, so its first byte is 0. HTTP/2
+/// begins with `P`.
+const REMOTING_FIRST_BYTE: u8 = 0;
 
-/// Serves a connection. `permit` is `None` if it is over the limit `grpcMaxConnections`.
+/// Serves a connection. `permit` is `None` if the connection exceeds `grpcMaxConnections`; its requests are then
+/// refused.
 pub(super) async fn serve(
     proxy: Arc<ProxyState>,
     socket: TcpStream,
@@ -34,15 +37,16 @@ pub(super) async fn serve(
         tracing::warn!(%peer, "{}", proxy.connection_limit_message());
     }
     let opening = timeout(context.timings.handshake, open(&proxy, socket));
-    // From the outside in: the proxy is not stopping, there was no timeout, no I/O error, and the peer has sent data.
+    // The four layers of `Some(Ok(Ok(Some(..))))` mean: the proxy is not stopping, the handshake did not time out,
+    // there was no I/O error, and the peer has sent data.
     match context.stopping.run_until_cancelled(opening).await {
-        Some(Ok(Ok(Some((stream, CLASSIC_FIRST_BYTE))))) => {
-            Box::pin(serve_classic(&proxy, stream, peer, permit)).await
+        Some(Ok(Ok(Some((stream, REMOTING_FIRST_BYTE))))) => {
+            Box::pin(serve_remoting(&proxy, stream, peer, permit)).await
         }
         Some(Ok(Ok(Some((stream, first_byte))))) => {
             http2::serve(&proxy, stream, first_byte, peer, permit).await
         }
-        Some(Ok(Err(error))) => proxy.log_failure(peer, &error),
+        Some(Ok(Err(error))) => proxy.log_connection_failure(peer, &error),
         _ => {}
     }
 }
@@ -66,7 +70,9 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<(Strea
     Ok(first_byte.map(|byte| (stream, byte)))
 }
 
-async fn serve_classic(
+/// Hands a remoting client to the gateway. With a `refusal_reason`, the gateway answers with that error instead of
+/// relaying.
+async fn serve_remoting(
     proxy: &ProxyState,
     stream: Stream,
     peer: SocketAddr,
@@ -82,11 +88,11 @@ async fn serve_classic(
         permit.is_none().then(|| proxy.connection_limit_message())
     } else {
         let refusal_reason = "with gatewayEnable=false this port serves only the gRPC SDKs; other clients need that of a name server";
-        proxy.log_failure(peer, &refusal_reason);
+        proxy.log_connection_failure(peer, &refusal_reason);
         Some(refusal_reason.to_owned())
     };
-    match FrameStream::from_socket(stream, &[CLASSIC_FIRST_BYTE], &proxy.gateway.budget) {
+    match FrameStream::from_socket(stream, &[REMOTING_FIRST_BYTE], &proxy.gateway.budget) {
         Ok(stream) => relay::serve(proxy.gateway.clone(), client, stream, refusal_reason).await,
-        Err(error) => proxy.log_failure(peer, &error),
+        Err(error) => proxy.log_connection_failure(peer, &error),
     }
 }

@@ -1,5 +1,5 @@
-//! Versions 1 and 2 of HAProxy's PROXY protocol, by which a balancer names the client of a connection
-//! (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
+//! Reads versions 1 (text) and 2 (binary) of HAProxy's PROXY protocol, a header with which a load balancer passes on
+//! the address of a connection's client (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,22 +12,23 @@ use tokio::net::TcpStream;
 const V1_PREFIX: &[u8] = b"PROXY ";
 const MAX_V1_LINE_BYTES: usize = 107;
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-const LOCAL: u8 = 0x20;
-const PROXY: u8 = 0x21;
-const TCP4: u8 = 0x11;
-const TCP6: u8 = 0x21;
+const V2_COMMAND_LOCAL: u8 = 0x20;
+const V2_COMMAND_PROXY: u8 = 0x21;
+const V2_FAMILY_TCP4: u8 = 0x11;
+const V2_FAMILY_TCP6: u8 = 0x21;
 
 /// The client's address, or `None` if the connection ends or stays silent, as a probe of the port does.
 ///
-/// A balancer must send the header. If it were optional, a client could send its own through a balancer that adds none.
+/// A peer in `balancers` must send the header, and any other peer must not. If it were optional, a client could forge
+/// its address by sending a header through a balancer that adds none.
 pub(crate) async fn read_client_address(
     stream: &mut TcpStream,
     peer: SocketAddr,
     balancers: &Networks,
-    time: Duration,
+    timeout: Duration,
 ) -> io::Result<Option<SocketAddr>> {
     let read = async {
-        // The third byte tells `PROXY` from the `PRI` of HTTP/2.
+        // Three bytes are needed to distinguish `V2_COMMAND_PROXY` from `PRI`, the start of an HTTP/2 connection.
         let mut first = [0; 3];
         if stream.peek(&mut first).await.unwrap_or(0) == 0 {
             return Ok(None);
@@ -46,7 +47,9 @@ pub(crate) async fn read_client_address(
         }
         Ok(Some(peer))
     };
-    tokio::time::timeout(time, read).await.unwrap_or(Ok(None))
+    tokio::time::timeout(timeout, read)
+        .await
+        .unwrap_or(Ok(None))
 }
 
 fn malformed_header() -> io::Error {
@@ -89,12 +92,12 @@ async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     let len = stream.read_u16().await?;
     let mut rest = stream.take(len.into());
     let client = match (command, family) {
-        (PROXY, TCP4) => Some(read_source::<4>(&mut rest).await?),
-        (PROXY, TCP6) => Some(read_source::<16>(&mut rest).await?),
-        (PROXY | LOCAL, _) => None,
+        (V2_COMMAND_PROXY, V2_FAMILY_TCP4) => Some(read_source::<4>(&mut rest).await?),
+        (V2_COMMAND_PROXY, V2_FAMILY_TCP6) => Some(read_source::<16>(&mut rest).await?),
+        (V2_COMMAND_PROXY | V2_COMMAND_LOCAL, _) => None,
         _ => return Err(malformed_header()),
     };
-    // Extensions follow, such as the endpoint of a cloud's private network.
+    // Skip the optional extensions that follow the addresses.
     tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
     if rest.limit() > 0 {
         return Err(malformed_header());
@@ -102,6 +105,7 @@ async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     Ok(client)
 }
 
+/// Reads the source and destination addresses (`LEN` bytes each) and ports, and returns the source.
 async fn read_source<const LEN: usize>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<SocketAddr>
@@ -140,18 +144,18 @@ mod tests {
             (b"PROXY UNKNOWN\r\n".to_vec(), ""),
             (
                 binary(
-                    PROXY,
-                    TCP4,
+                    V2_COMMAND_PROXY,
+                    V2_FAMILY_TCP4,
                     &[192, 0, 2, 1, 192, 0, 2, 2, 0, 7, 0, 8, 0xEA, 0, 1, 1],
                 ),
                 "192.0.2.1:7",
             ),
             (
-                binary(PROXY, TCP6, &[1; 36]),
+                binary(V2_COMMAND_PROXY, V2_FAMILY_TCP6, &[1; 36]),
                 "[101:101:101:101:101:101:101:101]:257",
             ),
-            (binary(LOCAL, TCP4, &[1; 12]), ""),
-            (binary(PROXY, 0, &[]), ""),
+            (binary(V2_COMMAND_LOCAL, V2_FAMILY_TCP4, &[1; 12]), ""),
+            (binary(V2_COMMAND_PROXY, 0, &[]), ""),
         ] {
             let bytes = [&header[..], b"PRI"].concat();
             let mut rest = &bytes[..];
@@ -167,8 +171,8 @@ mod tests {
             b"PROXY TCP4 192.0.2.1 192.0.2.2 70000 8\r\n".to_vec(),
             b"PROXY TCP4 192.0.2.1\r\n".to_vec(),
             format!("PROXY UNKNOWN{:100}\r\n", "").into_bytes(),
-            binary(PROXY, TCP6, &[1; 35]),
-            binary(0x31, TCP4, &[1; 12]),
+            binary(V2_COMMAND_PROXY, V2_FAMILY_TCP6, &[1; 35]),
+            binary(0x31, V2_FAMILY_TCP4, &[1; 12]),
         ] {
             let bytes = [header, vec![0; 100]].concat();
             read_header(&mut &bytes[..]).await.unwrap_err();
@@ -181,9 +185,9 @@ mod tests {
             b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n".to_vec(),
             b"PROXY TCP6 fd00::1 ::1 7 8\r\n".to_vec(),
             b"PROXY UNKNOWN and more\r\n".to_vec(),
-            binary(PROXY, TCP4, &[1; 20]),
-            binary(PROXY, TCP6, &[1; 36]),
-            binary(LOCAL, 0, &[1; 4]),
+            binary(V2_COMMAND_PROXY, V2_FAMILY_TCP4, &[1; 20]),
+            binary(V2_COMMAND_PROXY, V2_FAMILY_TCP6, &[1; 36]),
+            binary(V2_COMMAND_LOCAL, 0, &[1; 4]),
         ];
         let mut accepted = 0;
         for seed in 0..20_000 {

@@ -45,15 +45,15 @@ impl Reachability {
         self.outage.lock().clone()
     }
 
-    /// The outage, if it is one that only this proxy can detect: no broker answers it. Other servers detect missing
-    /// name servers or masters themselves.
+    /// The outage, if it is specific to this proxy: masters exist, but none answers it. Missing name servers or masters
+    /// are left out, because other servers report those too.
     pub(crate) fn local_problem(&self) -> Option<String> {
         let outage = self.outage()?;
         matches!(outage, Outage::NoBrokerAnswers(_)).then(|| outage.to_string())
     }
 
-    /// A message if one master of the proxy's cluster is unreachable while another answers, such as the broker that
-    /// embeds this proxy.
+    /// Describes an unreachable master of the proxy's cluster while some other master answers. A proxy embedded in a
+    /// broker can reach that broker, and yet fail to reach the others.
     pub(crate) fn partial_outage(&self) -> Option<String> {
         self.partial_outage.lock().clone()
     }
@@ -66,7 +66,7 @@ impl Reachability {
     ) {
         let mut unresponsive = Vec::new();
         loop {
-            let outage = probe(&routes, &client, &timings).await.err();
+            let outage = probe_any_master(&routes, &client, &timings).await.err();
             let before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
             let unresponsive_before = std::mem::take(&mut unresponsive);
             if outage.is_none() {
@@ -74,7 +74,7 @@ impl Reachability {
             }
             // Require two failures in a row: a master that has just stopped fails one probe before the name servers
             // remove it.
-            self.set_unreachable(
+            self.set_partial_outage(
                 unresponsive
                     .iter()
                     .find(|address| unresponsive_before.contains(address)),
@@ -92,7 +92,7 @@ impl Reachability {
         }
     }
 
-    fn set_unreachable(&self, master: Option<&Arc<str>>) {
+    fn set_partial_outage(&self, master: Option<&Arc<str>>) {
         let current = master
             .map(|address| format!("the proxy does not reach the master at {address}. {REMEDY}"));
         let before = std::mem::replace(&mut *self.partial_outage.lock(), current.clone());
@@ -104,8 +104,8 @@ impl Reachability {
     }
 }
 
-/// Warns when an outage begins, or turns into unreachable brokers. Missing name servers or masters at startup are not
-/// logged, since a proxy may start before its cluster.
+/// Whether to log `outage`: when the proxy was healthy before, or when the outage has just become `NoBrokerAnswers`.
+/// Missing name servers or masters at startup are thus not logged, since a proxy may start before its cluster.
 fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     match before {
         None => true,
@@ -114,8 +114,8 @@ fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     }
 }
 
-/// Sends a request, since connecting proves nothing: a port mapping accepts connections without a broker behind it, and
-/// so does a broker that demands TLS.
+/// Probes with a real request, since a TCP connect proves nothing. A container's port mapping accepts connections with
+/// no broker behind it, and a broker accepts them even if it then rejects the proxy for lack of TLS.
 async fn probe_broker(
     client: &Client,
     address: &str,
@@ -140,7 +140,11 @@ async fn unresponsive_masters(
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-async fn probe(routes: &Routes, client: &Client, timings: &Timings) -> Result<(), Outage> {
+async fn probe_any_master(
+    routes: &Routes,
+    client: &Client,
+    timings: &Timings,
+) -> Result<(), Outage> {
     let masters = routes
         .all_masters()
         .await

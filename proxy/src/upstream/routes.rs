@@ -1,5 +1,9 @@
 //! The proxy's cache of topic routes, fetched from the name servers. A route lists a topic's broker sets (each a master
 //! and its slaves) with their queue counts. Also tracks *suspect* brokers, which have failed recently and are avoided.
+//!
+//! An ordered (FIFO) message's queue is chosen by hashing its message group over the route's queues. A set that is down
+//! therefore stays in the route for a while: dropping it would move message groups to other queues, and break their
+//! order.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,8 +24,8 @@ use crate::wire::status::{Refusal, Result};
 
 /// Caps the queue count in a name server's answer, to bound memory.
 const MAX_QUEUES: i32 = 65_536;
-/// An unused route is refreshed after this many periods of `route_refresh`. Resizing a topic relies on routes being
-/// younger than 35 s.
+/// A route that no request uses is still refreshed after this many `route_refresh` intervals. The procedure for
+/// resizing a topic assumes that no cached route is older than 35 s.
 const IDLE_PERIODS: u32 = 4;
 const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
@@ -46,8 +50,7 @@ impl Broker {
     }
 }
 
-/// The brokers of a topic, sorted by name. A broker that is down stays listed for a while, so that FIFO message groups
-/// keep their queues.
+/// The broker sets of a topic, sorted by name.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Route {
     pub(crate) brokers: Vec<Broker>,
@@ -101,10 +104,12 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The cached route, and when a call last triggered its refresh.
+    /// The cached route, and when a request last fetched it or triggered its refresh. That time also tells whether the
+    /// route is still in use.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
-    /// Locked during a fetch. Holds the start time of the last fetch, or its end time and error if it failed.
-    fetching: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
+    /// Locked during a fetch. After a successful fetch it holds (start time, `None`), and after a failed one (end time,
+    /// the error).
+    last_fetch: tokio::sync::Mutex<Option<(Instant, Option<Refusal>)>>,
 }
 
 pub(crate) struct Routes {
@@ -113,8 +118,8 @@ pub(crate) struct Routes {
     name_servers: Vec<String>,
     /// `rocketMQClusterName`.
     cluster_name: Option<String>,
-    /// The name server that has answered last.
-    preferred: AtomicUsize,
+    /// The index of the name server to ask first: normally the one that answered last.
+    preferred_name_server: AtomicUsize,
     topics: RwLock<HashMap<String, Arc<CachedTopic>>>,
     suspects: RwLock<HashMap<Arc<str>, Instant>>,
 }
@@ -131,7 +136,7 @@ impl Routes {
                 tls,
                 ..ClientConfig::default()
             })?,
-            preferred: AtomicUsize::new(fastrand::usize(..name_servers.len())),
+            preferred_name_server: AtomicUsize::new(fastrand::usize(..name_servers.len())),
             name_servers,
             cluster_name,
             timings,
@@ -167,22 +172,22 @@ impl Routes {
             .entry(name.to_owned())
             .or_default()
             .clone();
-        let route = self.update(name, &topic, max_age).await?;
+        let route = self.refresh(name, &topic, max_age).await?;
         if let Some((_, requested_at)) = &mut *topic.cached.lock() {
             *requested_at = Instant::now();
         }
         Ok(route)
     }
 
-    /// As [`Routes::fetch`], but the route does not count as used.
-    async fn update(
+    /// As [`Routes::fetch`], but does not mark the route as used, so that an idle route is still evicted.
+    async fn refresh(
         &self,
         name: &str,
         topic: &CachedTopic,
         max_age: Duration,
     ) -> Result<Arc<Route>> {
         let called_at = Instant::now();
-        let mut last_fetch = topic.fetching.lock().await;
+        let mut last_fetch = topic.last_fetch.lock().await;
         let cached_route = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
         // Reuse the cached route if the last fetch is recent enough.
         if let Some(last) = cached_route.clone().filter(|_| {
@@ -192,8 +197,8 @@ impl Routes {
         }) {
             return Ok(last);
         }
-        // Share a failure that occurred while waiting for the lock, so that callers do not time out one after the
-        // other.
+        // Another caller's fetch failed while this one waited for the lock. Reuse that failure, so that the waiting
+        // callers do not time out one after the other.
         if let Some((at, Some(refusal))) = &*last_fetch
             && *at > called_at
         {
@@ -224,8 +229,8 @@ impl Routes {
     }
 
     async fn fetch_registered_route(&self, topic: &str) -> Result<Route> {
-        // Ask for absent broker sets too, so that an ordered topic's keys keep their queues at a set that this proxy
-        // has never seen.
+        // Also ask for the sets that are down. A proxy that starts during an outage must map message groups to the same
+        // queues as the other proxies.
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
@@ -235,7 +240,7 @@ impl Routes {
         match answer.code {
             response::TOPIC_NOT_EXIST => Ok(Route::default()),
             _ => Ok(Route::new(
-                &TopicRouteData::from_json(&answer.body).map_err(|_| unexpected(&answer))?,
+                &TopicRouteData::from_json(&answer.body).map_err(|_| unexpected_answer(&answer))?,
             )),
         }
     }
@@ -244,16 +249,17 @@ impl Routes {
     /// master is down. They stay for `route_retention`.
     async fn fetch_merged_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
         let mut route = self.fetch_registered_route(topic).await?;
-        let before = last.map_or(&[][..], |last| &last.brokers);
-        if before
+        let previous_sets = last.map_or(&[][..], |last| &last.brokers);
+        if previous_sets
             .iter()
             .any(|broker| route.broker(&broker.name).is_none())
         {
-            // If a broker is in the cluster but not in the route, the topic was deleted there. The broker may have just
-            // come back, so fetch the route again after the cluster info.
-            let cluster = self.cluster().await?.broker_addr_table;
+            // A set has disappeared from the route. If its master is up according to the cluster info, the topic was
+            // deleted there; otherwise the set is down, and is kept. The route is fetched again after the cluster info,
+            // so that a master that has just come back is not mistaken for a deletion.
+            let cluster = self.fetch_cluster_info().await?.broker_addr_table;
             route = self.fetch_registered_route(topic).await?;
-            let absent = before.iter().filter(|broker| {
+            let absent = previous_sets.iter().filter(|broker| {
                 route.broker(&broker.name).is_none()
                     && !cluster
                         .get(&broker.name)
@@ -276,9 +282,9 @@ impl Routes {
         Ok(route)
     }
 
-    /// Removes the write queues of broker sets that have no master and that the name server reports as inactive,
-    /// because an operator has drained them. Such a set cannot register that change itself, and its message groups
-    /// would keep waiting for it.
+    /// Removes the write queues of sets that have no master and that an operator has drained (closed for sends).
+    /// Normally a set's master registers that change. Without a master, the route would keep the queues, and their
+    /// message groups would stay blocked.
     async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
         let is_writable_without_master =
             |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
@@ -297,16 +303,20 @@ impl Routes {
         Ok(())
     }
 
-    async fn cluster(&self) -> Result<ClusterInfo> {
+    async fn fetch_cluster_info(&self) -> Result<ClusterInfo> {
         let answer = self
             .call_name_server(Command::request(request::GET_BROKER_CLUSTER_INFO))
             .await?;
-        ClusterInfo::from_json(&answer.body).map_err(|_| unexpected(&answer))
+        ClusterInfo::from_json(&answer.body).map_err(|_| unexpected_answer(&answer))
     }
 
     /// The masters of all brokers.
     pub(crate) async fn all_masters(&self) -> Result<Vec<Arc<str>>> {
-        let brokers = self.cluster().await?.broker_addr_table.into_values();
+        let brokers = self
+            .fetch_cluster_info()
+            .await?
+            .broker_addr_table
+            .into_values();
         Ok(brokers
             .filter_map(|mut broker| broker.broker_addrs.remove(&0).map(Arc::from))
             .collect())
@@ -315,7 +325,11 @@ impl Routes {
     /// The masters for requests without a topic: those of the proxy's cluster, or all masters if that cluster has none.
     pub(crate) async fn local_cluster_masters(&self) -> Result<Vec<Arc<str>>> {
         let local_cluster = self.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER);
-        let brokers = self.cluster().await?.broker_addr_table.into_values();
+        let brokers = self
+            .fetch_cluster_info()
+            .await?
+            .broker_addr_table
+            .into_values();
         let mut masters: Vec<_> = brokers
             .filter_map(|mut broker| {
                 Some((
@@ -349,17 +363,19 @@ impl Routes {
 
     /// Asks one name server after the other, each once, until one answers, whatever the answer's code is.
     async fn call_name_server(&self, request: Command) -> Result<Command> {
-        let first = self.preferred.load(Ordering::Relaxed);
+        let first = self.preferred_name_server.load(Ordering::Relaxed);
         let timeout = self.timings.name_server_timeout;
         let count = self.name_servers.len();
         let mut last_error = String::new();
         for at in (first..first + count).map(|step| step % count) {
             let addr = &self.name_servers[at];
-            // The caller may give up before a silent name server has timed out. The next caller then begins with another one.
-            self.preferred.store((at + 1) % count, Ordering::Relaxed);
+            // Advance the preference before the call. If this name server hangs and the caller is cancelled, the next
+            // caller then starts with another one.
+            self.preferred_name_server
+                .store((at + 1) % count, Ordering::Relaxed);
             match self.client.call(addr, request.clone(), timeout).await {
                 Ok(answer) => {
-                    self.preferred.store(at, Ordering::Relaxed);
+                    self.preferred_name_server.store(at, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(error) => {
@@ -408,12 +424,12 @@ impl Routes {
             let max_age = IDLE_PERIODS * self.timings.route_refresh;
             for (name, topic) in self.topics.read().iter() {
                 let is_old = topic
-                    .fetching
+                    .last_fetch
                     .try_lock()
                     .is_ok_and(|last| last.as_ref().is_some_and(|(at, _)| at.elapsed() >= max_age));
                 if is_old {
                     let (routes, name, topic) = (self.clone(), name.clone(), topic.clone());
-                    tokio::spawn(async move { routes.update(&name, &topic, max_age).await });
+                    tokio::spawn(async move { routes.refresh(&name, &topic, max_age).await });
                 }
             }
             tokio::time::sleep(self.timings.route_refresh).await;
@@ -421,7 +437,7 @@ impl Routes {
     }
 }
 
-fn unexpected(answer: &Command) -> Refusal {
+fn unexpected_answer(answer: &Command) -> Refusal {
     Refusal::transient(format!(
         "the server of namesrvAddr has answered with code {} ({}): is it a name server?",
         answer.code,

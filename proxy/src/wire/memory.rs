@@ -1,5 +1,5 @@
 //! Memory accounting of the proxy: limits the bytes held for gRPC requests, responses and subscriptions, and returns
-//! free memory to the operating system when the load drops.
+//! free memory to the operating system when the load drops. A `Charge` adds bytes to a `ByteCount` until it is dropped.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ pub(crate) const CALL_BYTES: usize = 8 << 10;
 const MIN_RELEASE_BYTES: usize = 1 << 20;
 /// The estimated memory of a subscription or a producer's topic, without its strings.
 const SUBSCRIPTION_BYTES: usize = 256;
-/// The session has one copy of a subscription, and the task that watches the client's rights has two.
+/// Each subscription is in memory three times: once in the client's session, and twice in the task that watches the
+/// client's access rights.
 const SUBSCRIPTION_COPIES: usize = 3;
 /// The subscriptions of one client may take this fraction of the limit, so that it leaves room for the others.
 const CLIENT_SHARE_DIVISOR: u64 = 4;
@@ -27,7 +28,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) responses: ByteCount,
     /// The topics and filters that sessions keep.
     pub(crate) subscriptions: ByteCount,
-    /// Connections and calls, which are limited by their number.
+    /// The estimated memory of connections and calls. It counts as load, but `limit` does not apply: their number is
+    /// limited instead.
     pub(crate) overhead: ByteCount,
 }
 
@@ -59,9 +61,9 @@ impl MemoryBudget {
         let bytes = SUBSCRIPTION_COPIES * (SUBSCRIPTION_BYTES + len);
         let share = self.limit / CLIENT_SHARE_DIVISOR;
         let mut client_charge = client_bytes.charge(0);
-        let mut total = self.subscriptions.charge(0);
-        if client_charge.try_add(bytes, share) && total.try_add(bytes, self.limit) {
-            return Ok([client_charge, total]);
+        let mut total_charge = self.subscriptions.charge(0);
+        if client_charge.try_add(bytes, share) && total_charge.try_add(bytes, self.limit) {
+            return Ok([client_charge, total_charge]);
         }
         let reason = format!(
             "too many topics and filters: the proxy keeps {} bytes of them, and {share} for one client (grpcMaxPendingBytes)",
@@ -83,8 +85,8 @@ impl MemoryBudget {
             peak = load.max(peak);
             if load <= peak / 2 && peak - load >= MIN_RELEASE_BYTES {
                 let _ = tokio::task::spawn_blocking(release).await;
-                // Lower the peak gradually, so that more releases follow: connections to brokers end some seconds after
-                // their clients.
+                // Lower the peak only gradually, so that the next periods release memory again. Connections to brokers
+                // close some seconds after their clients, so their memory is not free yet.
                 peak -= (peak - load) / 4;
             }
         }

@@ -1,5 +1,6 @@
 //! Validates gRPC messages and converts them to the broker's format, and converts stored records back to gRPC messages.
-//! gRPC clients and classic remoting clients can read each other's messages.
+//! The broker's format is that of RocketMQ's original remoting protocol, so gRPC clients and remoting clients can read
+//! each other's messages.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -24,9 +25,10 @@ use crate::wire::{
 const BORN_HOST: &str = "__BORNHOST";
 const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
-/// Lists the properties with an empty value, which the stored form cannot have.
+/// A stored property cannot have an empty value. The names of empty user properties are listed in this property
+/// instead.
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
-/// Between the names in that list. No name has a control character.
+/// Separates the names in `EMPTY_PROPERTIES`. It cannot occur in a name, since control characters are refused.
 const NAME_LIST_SEPARATOR: &str = "\t";
 /// Reserved property names in addition to those of RocketMQ 4.x and of timers: the names that 5.5 reserves, and those
 /// that store a field of the gRPC message.
@@ -56,7 +58,7 @@ const RESERVED: [&str; 19] = [
 const MAX_PROPERTIES: usize = 128;
 const MAX_PROPERTY_BYTES: usize = 16_384;
 const MAX_MESSAGE_GROUP_BYTES: usize = 63;
-const MAX_RECOVERY_MS: i64 = 3_600_000;
+const MAX_FIRST_TRANSACTION_CHECK_DELAY_MS: i64 = 3_600_000;
 /// The limit for a message id, a host name and a trace context.
 const MAX_TEXT_BYTES: usize = 1024;
 /// The protobuf field number of `Message::body`.
@@ -73,8 +75,8 @@ fn is_reserved(name: &str) -> bool {
 /// A message that has passed the checks, in the form of a remoting send.
 pub(crate) struct ValidatedMessage {
     pub(crate) id: String,
-    pub(crate) kind: i32,
-    pub(crate) group: Option<String>,
+    pub(crate) message_type: i32,
+    pub(crate) message_group: Option<String>,
     pub(crate) born_ms: i64,
     pub(crate) sys_flag: i32,
     pub(crate) properties: PropertiesBuf,
@@ -98,20 +100,21 @@ fn non_empty(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
-/// Decodes a message. First limits the fields other than the body, which take far more memory when decoded.
+/// Decodes a protobuf message. Fields other than the body take far more memory decoded than encoded, so their size is
+/// checked before decoding.
 pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
-    let others = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
+    let non_body_fields = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
     require(
         encoded.len() <= MAX_NON_BODY_BYTES
-            || others().map(|(_, len)| len).sum::<usize>() <= MAX_NON_BODY_BYTES,
+            || non_body_fields().map(|(_, len)| len).sum::<usize>() <= MAX_NON_BODY_BYTES,
         code::MESSAGE_PROPERTIES_TOO_LARGE,
         "a message has at most 128 KiB beside its body, and 16,384 bytes of properties, tag and keys",
     )?;
     prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Validates a message and converts it for a send. Adds to `charge` the memory that it takes beyond its bytes in the
-/// request.
+/// Validates a message and converts it for a send. `charge` tracks the request's memory use, and already covers the
+/// encoded bytes; this adds the size of the result and the growth of the body by decompression.
 pub(crate) fn validate(
     topic: &str,
     message: Message,
@@ -123,22 +126,25 @@ pub(crate) fn validate(
     let body = plain_body(message.body, system.body_encoding, max_body_bytes)?;
     charge.add(size_of::<ValidatedMessage>() + body.len().saturating_sub(compressed_len))?;
     check_properties(&message.user_properties, &system)?;
-    let kind = kind_of(&system)?;
+    let message_type = validated_message_type(&system)?;
     let born_ms = system
         .born_timestamp
         .as_ref()
         .map_or_else(|| Clock::system().now_ms(), Time::ms);
     let mut properties = PropertiesBuf::new();
-    let mut empty = Vec::new();
+    let mut empty_property_names = Vec::new();
     for Property { key, value } in &message.user_properties {
         if value.is_empty() {
-            empty.push(key.as_str());
+            empty_property_names.push(key.as_str());
         } else {
             properties.push(key, value);
         }
     }
-    if !empty.is_empty() {
-        properties.push(EMPTY_PROPERTIES, &empty.join(NAME_LIST_SEPARATOR));
+    if !empty_property_names.is_empty() {
+        properties.push(
+            EMPTY_PROPERTIES,
+            &empty_property_names.join(NAME_LIST_SEPARATOR),
+        );
     }
     let keys = system.keys.join(" ");
     let born = born_ms.to_string();
@@ -148,12 +154,12 @@ pub(crate) fn validate(
         .map(|due| due.ms().to_string());
     let priority = system
         .priority
-        .filter(|_| kind == message_type::PRIORITY)
+        .filter(|_| message_type == message_type::PRIORITY)
         .map(|priority| priority.to_string());
-    let is_half = kind == message_type::TRANSACTION;
+    let is_transactional = message_type == message_type::TRANSACTION;
     let first_check_delay = system
         .transaction_recovery
-        .filter(|_| is_half)
+        .filter(|_| is_transactional)
         .map(|time| time.seconds.to_string());
     for (name, value) in [
         (property::TAGS, system.tag.as_deref()),
@@ -165,12 +171,12 @@ pub(crate) fn validate(
         (TRACE_CONTEXT, system.trace_context.as_deref()),
         (BORN_HOST, Some(&system.born_host)),
         (BORN_TIMESTAMP, Some(&born)),
-        (property::TRAN_MSG, is_half.then_some("true")),
+        (property::TRAN_MSG, is_transactional.then_some("true")),
         (
             property::CHECK_IMMUNITY_TIME_IN_SECONDS,
             first_check_delay.as_deref(),
         ),
-        (property::PGROUP, is_half.then_some(topic)),
+        (property::PGROUP, is_transactional.then_some(topic)),
     ] {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
             properties.push(name, value);
@@ -178,10 +184,10 @@ pub(crate) fn validate(
     }
     Ok(ValidatedMessage {
         id: system.message_id,
-        kind,
-        group: system.message_group.filter(|group| !group.is_empty()),
+        message_type,
+        message_group: system.message_group.filter(|group| !group.is_empty()),
         born_ms,
-        sys_flag: if is_half {
+        sys_flag: if is_transactional {
             flag::TRANSACTION_PREPARED
         } else {
             0
@@ -203,7 +209,8 @@ fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
         let reason = format!("the body has more than {max_len} bytes (maxMessageSize)");
         Refusal::new(code::MESSAGE_BODY_TOO_LARGE, reason)
     };
-    // A boxed slice has no spare capacity, which would not be counted.
+    // The result is converted to a boxed slice to free its spare capacity, which the memory accounting would miss. 0x1F
+    // 0x8B is gzip's magic number.
     let body = match (encoding, &*body) {
         (ENCODING_GZIP, compressed @ [0x1F, 0x8B, ..]) => {
             let mut plain = Vec::new();
@@ -297,7 +304,7 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
         system
             .transaction_recovery
             .as_ref()
-            .is_none_or(|time| (0..=MAX_RECOVERY_MS).contains(&time.ms())),
+            .is_none_or(|time| (0..=MAX_FIRST_TRANSACTION_CHECK_DELAY_MS).contains(&time.ms())),
         code::BAD_REQUEST,
         "the first check of a transaction can be put off by at most 1 hour",
     )?;
@@ -312,7 +319,7 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
 
 /// The type of a message. Only `TRANSACTION` is taken from the declared type. The others follow from the fields that
 /// are set.
-fn kind_of(system: &SystemProperties) -> Result<i32> {
+fn validated_message_type(system: &SystemProperties) -> Result<i32> {
     require(
         matches!(
             system.message_type,
@@ -321,7 +328,7 @@ fn kind_of(system: &SystemProperties) -> Result<i32> {
         code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,
         "mini-MQ has no lite topics",
     )?;
-    let kind = kind(
+    let kind = infer_message_type(
         system.message_type == message_type::TRANSACTION,
         system.delivery_timestamp.is_some(),
         non_empty(&system.message_group).is_some(),
@@ -338,7 +345,7 @@ fn kind_of(system: &SystemProperties) -> Result<i32> {
     Ok(message_type::PRIORITY)
 }
 
-fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
+fn infer_message_type(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
     if is_transactional {
         message_type::TRANSACTION
     } else if is_timed {
@@ -350,12 +357,13 @@ fn kind(is_transactional: bool, is_timed: bool, has_group: bool) -> i32 {
     }
 }
 
-/// The text of the last store host. The records of one answer mostly have the same, and formatting an address is slow.
+/// Caches the formatted address of the last store host. Formatting is slow, and the records of one answer mostly have
+/// the same host.
 #[derive(Default)]
 pub(crate) struct HostTextCache(Option<(SocketAddr, String)>);
 
 impl HostTextCache {
-    fn of(&mut self, host: SocketAddr) -> String {
+    fn format(&mut self, host: SocketAddr) -> String {
         self.0.take_if(|(known, _)| *known != host);
         let (_, text) = self.0.get_or_insert_with(|| (host, host.to_string()));
         text.clone()
@@ -381,7 +389,7 @@ pub(crate) fn from_record(
         body_encoding: ENCODING_IDENTITY,
         born_timestamp: Some(Time::of_ms(record.born_timestamp())),
         store_timestamp: Some(Time::of_ms(record.store_timestamp())),
-        store_host: host_text.of(record.store_host()),
+        store_host: host_text.format(record.store_host()),
         queue_id: record.queue_id(),
         queue_offset: Some(record.queue_offset()),
         delivery_attempt: Some(record.reconsume_times().max(0).saturating_add(1)),
@@ -408,8 +416,8 @@ pub(crate) fn from_record(
             property::TRAN_MSG => is_transactional = value == "true",
             property::DELAY => is_delayed = value != "0",
             property::RETRY_TOPIC => original_topic = Some(value),
-            // The broker's `TIMER_OUT_MS` comes later and wins. It also gives the delivery time of a message that was
-            // sent with a relative delay.
+            // `TIMER_DELIVER_MS` is the time that the producer requested. The broker appends `TIMER_OUT_MS`, the time
+            // that it scheduled, even for a relative delay. Being later in the list, that value wins.
             property::TIMER_DELIVER_MS | property::TIMER_OUT_MS => {
                 system.delivery_timestamp = value.parse().ok().map(Time::of_ms)
             }
@@ -434,7 +442,7 @@ pub(crate) fn from_record(
     system.message_type = if system.priority.is_some() {
         message_type::PRIORITY
     } else {
-        kind(
+        infer_message_type(
             is_transactional,
             is_delayed || system.delivery_timestamp.is_some(),
             system.message_group.is_some(),

@@ -1,8 +1,9 @@
 //! The messages of the service `apache.rocketmq.v2.MessagingService`, as far as the proxy reads or writes them. Apache defines them in
 //! <https://github.com/apache/rocketmq-apis>.
 //!
-//! Enums are numbers here, a `oneof` is a group of optional fields, and a map is a list of pairs. They are the same on the wire.
-//! The submodules read, write and count these messages.
+//! The definitions are simplified without changing the protobuf encoding: an enum is an `i32` with constants, a `oneof`
+//! is a group of optional fields, and a map is a list of pairs. The submodules decode and encode these messages, and
+//! account for their memory.
 #![allow(missing_docs, reason = "the protocol defines the fields")]
 
 pub(crate) mod compression;
@@ -17,6 +18,7 @@ pub(crate) mod transaction_id;
 
 use bytes::Bytes;
 
+/// Declares protobuf messages. Each field is written as `name: Type = "tag" [prost attributes];`.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $field:ident: $type:ty = $tag:literal [$($kind:tt)*];)* })*) => {$(
         $(#[$doc])*
@@ -75,6 +77,8 @@ pub mod message_type {
     ];
 }
 
+// Values of the protocol's enums `FilterType`, `DigestType`, `Encoding`, `TransactionResolution` and
+// `TransactionSource`.
 pub const FILTER_SQL: i32 = 2;
 pub const DIGEST_SHA1: i32 = 3;
 pub const ENCODING_IDENTITY: i32 = 1;
@@ -241,13 +245,14 @@ messages! {
         status: Option<Status> = "1" [message, optional];
         assignments: Vec<Assignment> = "2" [message, repeated];
     }
-    /// Also the request of NotifyClientTermination, which has no type.
+    /// Also decodes the request of `NotifyClientTermination`, which has the same `group` field and no `client_type`.
     HeartbeatRequest {
         group: Option<Resource> = "1" [message, optional];
         client_type: i32 = "2" [int32];
     }
     SendMessageRequest {
-        /// Each is a [`Message`]. They are counted before they are decoded, because an empty one grows from 2 bytes to 600.
+        /// Each element is an encoded [`Message`]. Decoding is deferred so that their number can be checked first: an
+        /// empty message takes 2 bytes on the wire, but 600 in memory.
         messages: Vec<Bytes> = "1" [bytes = "bytes", repeated];
     }
     SendResult {

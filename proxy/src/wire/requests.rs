@@ -1,5 +1,7 @@
-//! Reads the length-prefixed gRPC messages of a request body. Memory is allocated and charged as the bytes arrive, not
-//! by the length that the prefix announces.
+//! Reads the gRPC messages of a request body. Each has a 5-byte prefix: a compression flag and its length.
+//!
+//! Memory is allocated as the bytes arrive, so a client cannot reserve memory just by announcing a large length. A
+//! `RequestCharge` counts that memory against the proxy's budget until it is dropped.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -16,8 +18,8 @@ const MAX_GROWTH_FACTOR: usize = 4;
 
 pub(crate) struct RequestReader {
     body: Incoming,
-    /// What is left of the last frame of HTTP/2.
-    rest: Bytes,
+    /// The unread part of the last HTTP/2 data frame.
+    buffered: Bytes,
     max_len: usize,
     encoding: Encoding,
 }
@@ -37,7 +39,7 @@ impl RequestReader {
     pub(crate) fn new(body: Incoming, max_len: usize, encoding: Encoding) -> Self {
         Self {
             body,
-            rest: Bytes::new(),
+            buffered: Bytes::new(),
             max_len,
             encoding,
         }
@@ -45,8 +47,8 @@ impl RequestReader {
 
     /// Whether the first frame announces a message that is too large. Nothing is consumed.
     pub(crate) async fn announces_oversized(&mut self) -> Result<bool> {
-        self.has_more().await?;
-        let prefix = self.rest.first_chunk::<5>();
+        self.fill_buffer().await?;
+        let prefix = self.buffered.first_chunk::<5>();
         Ok(prefix.is_some_and(|[_, len @ ..]| u32::from_be_bytes(*len) as usize > self.max_len))
     }
 
@@ -60,7 +62,7 @@ impl RequestReader {
         memory: &MemoryBudget,
     ) -> Result<(Bytes, RequestCharge)> {
         match self.next(memory).await? {
-            Some(message) if !self.has_more().await? => Ok(message),
+            Some(message) if !self.fill_buffer().await? => Ok(message),
             _ => Err(malformed_request("it must have exactly one message")),
         }
     }
@@ -70,7 +72,7 @@ impl RequestReader {
         &mut self,
         memory: &MemoryBudget,
     ) -> Result<Option<(Bytes, RequestCharge)>> {
-        if !self.has_more().await? {
+        if !self.fill_buffer().await? {
             return Ok(None);
         }
         let (is_compressed, len) = self.read_prefix().await?;
@@ -127,19 +129,19 @@ impl RequestReader {
     }
 
     async fn read_at_most(&mut self, len: usize) -> Result<Bytes> {
-        if !self.has_more().await? {
+        if !self.fill_buffer().await? {
             return Err(malformed_request("it ends within a message"));
         }
-        Ok(self.rest.split_to(len.min(self.rest.len())))
+        Ok(self.buffered.split_to(len.min(self.buffered.len())))
     }
 
-    /// Waits for a byte, or for the end.
-    async fn has_more(&mut self) -> Result<bool> {
-        while self.rest.is_empty() {
+    /// Waits until at least one byte is buffered. Returns false at the end of the body.
+    async fn fill_buffer(&mut self) -> Result<bool> {
+        while self.buffered.is_empty() {
             let Some(frame) = self.body.frame().await else {
                 return Ok(false);
             };
-            self.rest = frame
+            self.buffered = frame
                 .map_err(malformed_request)?
                 .into_data()
                 .unwrap_or_default();
@@ -148,8 +150,8 @@ impl RequestReader {
     }
 }
 
-/// Yields the number and encoded length of each protobuf field, up to the first malformed one. Used to measure lists
-/// before decoding them, because an empty item grows from 2 bytes to dozens.
+/// Yields (field number, encoded length) of each protobuf field, up to the first malformed one. Lets callers limit
+/// repeated fields before decoding them: an empty item takes 2 bytes encoded, but dozens in memory.
 pub(crate) fn fields(mut encoded: &[u8]) -> impl Iterator<Item = (u32, usize)> {
     std::iter::from_fn(move || {
         let before = encoded.len();

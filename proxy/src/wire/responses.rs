@@ -16,7 +16,8 @@ use crate::wire::status::{Refusal, Result, code};
 
 /// One connection may take this fraction of the limit, so that a client that does not read leaves room for the others.
 const CONNECTION_SHARE_DIVISOR: u64 = 4;
-/// A call may always have one response of this size. It costs less than the call itself.
+/// A call's first response is exempt from the memory limit up to this size, which is less than the memory that the open
+/// call takes anyway.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The length of gRPC's message prefix: a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
@@ -38,20 +39,21 @@ impl Frames {
     }
 }
 
+/// The response encoder and memory accounting of one connection.
 pub(crate) struct Responses {
     limit: u64,
     proxy_bytes: ByteCount,
     connection_bytes: ByteCount,
-    /// A token that every response of the current period holds. `until_stalled` replaces it, and later checks whether
-    /// the old one is still held.
-    period: Mutex<Arc<()>>,
+    /// Every response holds a clone of this token until it is written. To detect a stall, `until_stalled` replaces the
+    /// token, waits, and checks whether a response still holds the old one.
+    stall_token: Mutex<Arc<()>>,
 }
 
 /// Response bytes with their memory charges. HTTP/2 drops this when the last byte is written.
 struct UnsentResponse {
     bytes: Vec<u8>,
     _charges: [Charge; 2],
-    _period: Arc<()>,
+    _stall_token: Arc<()>,
 }
 
 impl AsRef<[u8]> for UnsentResponse {
@@ -75,7 +77,7 @@ impl Responses {
             limit: memory.limit,
             proxy_bytes: memory.responses.clone(),
             connection_bytes: ByteCount::default(),
-            period: Mutex::default(),
+            stall_token: Mutex::default(),
         }
     }
 
@@ -105,11 +107,12 @@ impl Responses {
                 self.proxy_bytes.charge(cost),
                 self.connection_bytes.charge(cost),
             ],
-            _period: self.period.lock().clone(),
+            _stall_token: self.stall_token.lock().clone(),
         })
     }
 
-    /// Below the limit there is room for a response of any size, so that no message is too large to be delivered.
+    /// Whether both the proxy and this connection are below their limits. The next response's size is deliberately
+    /// ignored, so that no message is too large to ever be delivered.
     pub(crate) fn has_room(&self) -> bool {
         (self.proxy_bytes.get() as u64) < self.limit
             && (self.connection_bytes.get() as u64) < self.limit / CONNECTION_SHARE_DIVISOR
@@ -139,9 +142,9 @@ impl Responses {
     /// Ends when a response has been unread for a whole period.
     pub(crate) async fn until_stalled(&self, period: Duration) {
         loop {
-            let earlier = std::mem::take(&mut *self.period.lock());
+            let old_token = std::mem::take(&mut *self.stall_token.lock());
             tokio::time::sleep(period).await;
-            if Arc::strong_count(&earlier) > 1 {
+            if Arc::strong_count(&old_token) > 1 {
                 return;
             }
         }

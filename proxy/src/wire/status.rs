@@ -49,8 +49,8 @@ pub mod code {
     pub const SLAVE_PERSISTENCE_TIMEOUT: i32 = 50402;
 }
 
-/// Error texts are truncated to this length. They may quote the request, and are sent even to a client that is over its
-/// memory limit.
+/// Error texts are truncated to this length. They may quote the request, and are sent even to a client that has used up
+/// its memory budget in the proxy, so their size must be bounded.
 const MAX_REASON_BYTES: usize = 2048;
 
 /// The prefix of a broker's error text when its access control refuses a request.
@@ -148,7 +148,7 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         response::SUCCESS => return Ok(answer),
         _ if remark.starts_with(ACL_REMARK) => (code::UNAUTHORIZED, Retry::No),
         response::SYSTEM_BUSY | POLLING_FULL => (code::TOO_MANY_REQUESTS, Retry::Elsewhere),
-        // SDKs back off from this code, and their next attempt goes to the next queue.
+        // Leave the retry to the SDK: it backs off on this code, and then tries the next queue.
         response::FLOW_CONTROL => (code::TOO_MANY_REQUESTS, Retry::No),
         response::REQUEST_CODE_NOT_SUPPORTED => (code::NOT_IMPLEMENTED, Retry::No),
         response::FLUSH_DISK_TIMEOUT => (code::MASTER_PERSISTENCE_TIMEOUT, Retry::No),
