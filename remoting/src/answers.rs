@@ -14,8 +14,8 @@ use crate::error::{CloseReason, SendError};
 use crate::frame_buffer::FrameBuffer;
 use crate::latencies::{DeferredLatency, LatencyRecorder};
 
-/// How far "system busy" answers may exceed the limit of an outbox.
-const BUSY_SLACK: usize = 1 << 20;
+/// The number of bytes by which "system busy" answers may exceed the limit of an outbox.
+const BUSY_SLACK_BYTES: usize = 1 << 20;
 /// The remark for a request whose handle is dropped.
 const DROPPED_REMARK: &str = "the request was given up before it was answered";
 
@@ -39,8 +39,8 @@ impl<'a> Answers<'a> {
         }
     }
 
-    /// Sets the request code to which the next answers belong, for requests that were kept until the end of the read.
-    /// Only the latency metrics use it.
+    /// Attributes the following answers to `request_code` in the latency metrics. Call this before answering a request
+    /// that the service has postponed until the end of the read.
     pub fn answers_to(&mut self, request_code: i32) {
         self.recorder.request = request_code;
     }
@@ -50,9 +50,10 @@ impl<'a> Answers<'a> {
         self.connection
     }
 
-    /// Answers a request. Sets opaque, encoding and flag. Sends nothing if the request is one-way.
+    /// Answers a request. Copies the request's opaque and encoding to `answer`, and flags it as a response. Sends
+    /// nothing if the request is one-way.
     pub fn answer(&mut self, to: RequestId, answer: Command) {
-        self.recorder.answered(answer.code, to.oneway);
+        self.recorder.record_answer(answer.code, to.oneway);
         push_command(self.frames, self.connection, to, answer, &[]);
     }
 
@@ -66,8 +67,8 @@ impl<'a> Answers<'a> {
         header: Option<&impl Header<'h>>,
         body: &[Bytes],
     ) {
-        self.recorder.answered(code, to.oneway);
-        push_head(self.frames, self.connection, to, code, remark, header, body);
+        self.recorder.record_answer(code, to.oneway);
+        push_answer_parts(self.frames, self.connection, to, code, remark, header, body);
     }
 
     /// Answers with only a code and a remark.
@@ -120,7 +121,7 @@ impl Responder {
         &self.connection
     }
 
-    /// The request's opaque, encoding and flag, which the answer repeats.
+    /// Identifies the request: its opaque, its encoding, and whether it is one-way.
     pub fn request(&self) -> RequestId {
         self.to
     }
@@ -152,7 +153,7 @@ impl Responder {
         body: &[Bytes],
     ) {
         let mut frames = FrameBuffer::new();
-        push_head(
+        push_answer_parts(
             &mut frames,
             &self.connection,
             self.to,
@@ -171,7 +172,7 @@ impl Responder {
 
     fn send(&mut self, frames: &mut FrameBuffer, code: i32) {
         self.answered = true;
-        self.latency.answered(code, self.to.oneway, 1);
+        self.latency.record_answer(code, self.to.oneway, 1);
         send_or_busy(&self.connection, frames, &[self.to]);
     }
 }
@@ -218,8 +219,8 @@ impl DeferredAnswers {
         self.requests.is_empty()
     }
 
-    /// Counts a request as in flight although its answer is only prepared later. A server that shuts down keeps the
-    /// connection open for it. Nobody waits for a one-way request, so it does not count.
+    /// Announces that an answer to this request will be added to the batch later. The request counts as in flight from
+    /// now on, so a server that shuts down keeps the connection open for it. Does nothing for a one-way request.
     pub fn promise(&mut self, to: RequestId) {
         if !to.oneway {
             self.connection.begin_in_flight(1);
@@ -237,7 +238,7 @@ impl DeferredAnswers {
         body: &[Bytes],
     ) {
         self.track_answer(to, code);
-        push_head(
+        push_answer_parts(
             &mut self.frames,
             &self.connection,
             to,
@@ -263,7 +264,7 @@ impl DeferredAnswers {
         }
         self.requests.push(to);
         match self.codes.last_mut() {
-            Some((known, count)) if *known == code => *count += 1,
+            Some((last_code, count)) if *last_code == code => *count += 1,
             _ => self.codes.push((code, 1)),
         }
     }
@@ -290,9 +291,9 @@ impl DeferredAnswers {
     }
 
     fn finish(&mut self) {
-        // The latencies of a batch are all recorded as not one-way (`false`).
+        // `false` means "not one-way": a batch does not track that for each answer.
         for (code, count) in self.codes.drain(..) {
-            self.latency.answered(code, false, count);
+            self.latency.record_answer(code, false, count);
         }
         send_or_busy(&self.connection, &mut self.frames, &self.requests);
         self.connection.end_in_flight(self.requests.len());
@@ -336,7 +337,7 @@ fn push_command(
 }
 
 /// As `push_command`, for an answer that is given by its parts.
-fn push_head<'h>(
+fn push_answer_parts<'h>(
     frames: &mut FrameBuffer,
     connection: &Connection,
     to: RequestId,
@@ -378,7 +379,7 @@ fn push_refusal(
     remark: &str,
 ) {
     let header = None::<&NoHeader>;
-    push_head(frames, connection, to, code, Some(remark), header, &[]);
+    push_answer_parts(frames, connection, to, code, Some(remark), header, &[]);
 }
 
 /// Queues answers. If the outbox has no room for them, answers "system busy" (2) instead. If it has no room for that
@@ -401,7 +402,7 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
     let outbox_limit = connection.limits().outbox_bytes;
     // `true` marks the refusals as urgent, which exempts them from the memory limit that all connections share.
     if connection
-        .queue(frames, outbox_limit + BUSY_SLACK, true)
+        .queue(frames, outbox_limit + BUSY_SLACK_BYTES, true)
         .is_err()
     {
         connection.close(CloseReason::OutboxFull { queued, limit });

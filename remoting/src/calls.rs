@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::error::{CallError, CloseReason};
 
-/// Value of `earliest` when no call waits.
+/// Value of `Calls::next_timeout_check` when no call waits.
 const NEVER: u64 = u64::MAX;
 /// Calls whose deadlines are this close may end together.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(2);
@@ -143,7 +143,7 @@ pub(crate) struct Calls {
     table: Mutex<Table>,
     /// When to look for timed-out calls next; may be earlier than the earliest deadline, never later. This and the
     /// other times are microseconds after `base`.
-    earliest: AtomicU64,
+    next_timeout_check: AtomicU64,
     /// When bytes were last received from the peer.
     last_received: AtomicU64,
     /// The number of waiting calls; written under the lock of `table`, read without it.
@@ -155,7 +155,7 @@ impl Calls {
     pub(crate) fn new() -> Self {
         Self {
             table: Mutex::default(),
-            earliest: AtomicU64::new(NEVER),
+            next_timeout_check: AtomicU64::new(NEVER),
             last_received: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             base: Instant::now(),
@@ -179,7 +179,7 @@ impl Calls {
             timeout,
             code,
         };
-        let micros = self.micros(deadline);
+        let deadline_micros = self.micros_since_base(deadline);
         let mut table = self.table.lock();
         if let Some(reason) = &table.close_reason {
             return Err(BeginError::Closed(reason.clone()));
@@ -187,9 +187,9 @@ impl Calls {
         if table.occupied >= limit {
             return Err(BeginError::TooMany);
         }
-        // If the peer has sent anything since that time, a new unanswered period starts with this call.
+        // Bytes have arrived since `unanswered_since`, so this call starts a new unanswered period.
         if table.unanswered_since <= self.last_received.load(Ordering::Relaxed) {
-            table.unanswered_since = self.micros(now);
+            table.unanswered_since = self.micros_since_base(now);
         }
         let opaque = table.free_opaque();
         table.put(Call {
@@ -199,14 +199,15 @@ impl Calls {
             due,
         });
         self.waiting.store(table.waiting, Ordering::Relaxed);
-        if micros < self.earliest.load(Ordering::Relaxed) {
-            self.earliest.store(micros, Ordering::Release);
+        if deadline_micros < self.next_timeout_check.load(Ordering::Relaxed) {
+            self.next_timeout_check
+                .store(deadline_micros, Ordering::Release);
         }
         Ok(opaque)
     }
 
     /// An opaque for a one-way request.
-    pub(crate) fn opaque(&self) -> i32 {
+    pub(crate) fn oneway_opaque(&self) -> i32 {
         self.table.lock().next_opaque()
     }
 
@@ -216,13 +217,13 @@ impl Calls {
         let mut table = self.table.lock();
         match table.slot_mut(opaque) {
             Some(Some(call)) if call.outcome.is_none() => {
-                let known = call.waker.as_ref();
-                if !known.is_some_and(|waker| waker.will_wake(cx.waker())) {
-                    let before = call.waker.replace(cx.waker().clone());
+                let stored_waker = call.waker.as_ref();
+                if !stored_waker.is_some_and(|waker| waker.will_wake(cx.waker())) {
+                    let old_waker = call.waker.replace(cx.waker().clone());
                     drop(table);
                     // Dropping a waker may drop its task, which may hold calls of its own and would lock the table
                     // again.
-                    drop(before);
+                    drop(old_waker);
                 }
                 Poll::Pending
             }
@@ -272,13 +273,13 @@ impl Calls {
 
     /// Records that bytes were received from the peer.
     pub(crate) fn record_received(&self) {
-        let now = self.micros(Instant::now());
+        let now = self.micros_since_base(Instant::now());
         self.last_received.store(now, Ordering::Relaxed);
     }
 
     /// When to call `expire_calls`; `None` if no call waits.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        match self.earliest.load(Ordering::Acquire) {
+        match self.next_timeout_check.load(Ordering::Acquire) {
             NEVER => None,
             micros => Some(self.base + Duration::from_micros(micros)),
         }
@@ -296,7 +297,7 @@ impl Calls {
         let dead = {
             let mut table = self.table.lock();
             // End the calls that are due, and find the earliest deadline of the others.
-            let (mut ended, mut next) = (0, NEVER);
+            let (mut ended, mut next_check) = (0, NEVER);
             let waiting = table.slots.iter_mut().flatten();
             for call in waiting.filter(|call| call.outcome.is_none()) {
                 if call.due.deadline <= now {
@@ -304,7 +305,7 @@ impl Calls {
                     wakers.extend(call.waker.take());
                     ended += 1;
                 } else {
-                    next = next.min(self.micros(call.due.deadline));
+                    next_check = next_check.min(self.micros_since_base(call.due.deadline));
                 }
             }
             table.waiting -= ended;
@@ -318,10 +319,10 @@ impl Calls {
             let dead_at = table.silent_since.zip(silence).map(|(since, silence)| {
                 since.saturating_add(u64::try_from(silence.as_micros()).unwrap_or(NEVER))
             });
-            let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros(now));
+            let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros_since_base(now));
             // If the peer is silent but not yet dead, the timer must also fire at the moment when it would be.
-            let next = next.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));
-            self.earliest.store(next, Ordering::Release);
+            let next_check = next_check.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));
+            self.next_timeout_check.store(next_check, Ordering::Release);
             dead
         };
         wakers.into_iter().for_each(Waker::wake);
@@ -345,7 +346,7 @@ impl Calls {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    fn micros(&self, time: Instant) -> u64 {
+    fn micros_since_base(&self, time: Instant) -> u64 {
         u64::try_from(time.saturating_duration_since(self.base).as_micros()).unwrap_or(NEVER - 1)
     }
 }
@@ -462,7 +463,7 @@ mod tests {
         calls.table.lock().last_opaque = first - 1;
         assert_ne!(first, begin(&calls, 1000));
         calls.table.lock().last_opaque = i32::MAX;
-        assert_eq!(calls.opaque(), 0);
+        assert_eq!(calls.oneway_opaque(), 0);
     }
 
     #[tokio::test]

@@ -146,7 +146,7 @@ impl CatalogClient {
         .await
     }
 
-    /// The catalog's size, and how much of it each broker set has applied.
+    /// The catalog's size, and how much of it each broker set (a master and its slaves) has applied.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -159,7 +159,7 @@ impl CatalogClient {
         .await
     }
 
-    /// Changes entries. They get the revision that is returned.
+    /// Proposes changes to catalog entries, and returns the catalog version that includes them.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -173,7 +173,7 @@ impl CatalogClient {
     }
 
     /// Uploads a whole new catalog as a draft, split into as many requests as its size needs. It takes effect with
-    /// `publish`. See [`Staging`].
+    /// `publish`. `version` is the new catalog's version, and `replaces` that of the existing catalog, if any.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -189,12 +189,12 @@ impl CatalogClient {
         self.send_step(Step::Begin, &mut staging).await?;
         let mut bytes = 0;
         for entry in entries {
-            let more = entry.bytes();
-            if bytes + more > MAX_COMMAND_BYTES {
+            let entry_bytes = entry.bytes();
+            if bytes + entry_bytes > MAX_COMMAND_BYTES {
                 self.send_step(Step::Add, &mut staging).await?;
                 bytes = 0;
             }
-            bytes += more;
+            bytes += entry_bytes;
             staging.entries.push(entry);
         }
         self.send_step(Step::Add, &mut staging).await?;
@@ -266,8 +266,9 @@ impl CatalogClient {
         self.call_leader(&leader, request.clone(), kind).await
     }
 
-    /// Sends a request to the leader. A machine that dies does not close its connections, so a read ends as soon as a
-    /// new leader is found, without waiting for its timeout.
+    /// Sends a request to the leader. If the leader's machine dies, the connection stays open and a read would wait for
+    /// its full timeout. So an overdue read also looks for a new leader, and fails with `NoLeader` as soon as there is
+    /// one.
     async fn call_leader(
         &self,
         leader: &Leader,
@@ -288,7 +289,8 @@ impl CatalogClient {
         }
     }
 
-    /// Returns when another name server leads. The first check comes when an answer that may take `wait` is late.
+    /// Waits until a long poll of duration `wait` is overdue, then polls until a name server other than `leader` leads,
+    /// and returns it.
     async fn find_successor(&self, leader: &Leader, wait: Duration) -> Leader {
         tokio::time::sleep(wait + LATE_AFTER).await;
         loop {
@@ -300,8 +302,10 @@ impl CatalogClient {
     }
 
     /// Finds the name server that says it is the leader. Queries all name servers concurrently, and also the leaders
-    /// that they name. Gives up when each has answered or failed once. Until then the followers are queried repeatedly:
-    /// the silent server may be a dead leader, whose successor they are electing.
+    /// that they name. Gives up when each has answered or failed once.
+    ///
+    /// A server that has not answered yet may be a dead leader whose successor is being elected. So while any first
+    /// answer is outstanding, the followers are queried repeatedly.
     async fn find_leader(&self) -> Result<Leader, Refusal> {
         let ask = |address: String, is_repeat: bool| async move {
             if is_repeat {

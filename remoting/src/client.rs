@@ -38,9 +38,8 @@ pub struct ClientConfig {
     pub backoff_min: Duration,
     /// The maximum backoff.
     pub backoff_max: Duration,
-    /// The dead-peer timeout. A timed-out call does not close the connection by itself: the peer must also have sent
-    /// nothing for this long after a request. Must exceed a broker's long-poll time, and the time for which a broker
-    /// may be busy.
+    /// The dead-peer timeout: the connection is closed when a call times out and the peer has sent nothing for this
+    /// long after a request. Must exceed a broker's long-poll time, and the time for which a broker may be busy.
     pub silence: Duration,
     /// Encoding of all requests; `None`: each request states its own.
     pub serialize: Option<SerializeType>,
@@ -77,10 +76,10 @@ struct Inner {
     /// Tracks the open connections, and closes those that are idle or stalled.
     registry: Arc<Registry>,
     /// Performs TLS handshakes. `None` if TLS is off.
-    connector: Option<Connector>,
+    tls_connector: Option<Connector>,
     /// Opens in-process pipes. It is tried before TCP.
     dialer: Option<Dialer>,
-    /// An optional hook that takes over connecting, for example to go through a gateway. It calls back into
+    /// An optional hook that takes over connecting, for example to go through a proxy. It calls back into
     /// `Client::dial`.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
@@ -89,10 +88,11 @@ struct Inner {
 /// The state of one address.
 struct Peer {
     addr: Arc<str>,
-    live: Mutex<Option<Connection>>,
+    live_connection: Mutex<Option<Connection>>,
     /// Locked by the caller that connects; the others wait for it.
     connecting: tokio::sync::Mutex<ConnectState>,
-    /// Kept outside of `connecting`, so that a caller who times out waiting for that lock can still read it.
+    /// The time and reason of the last failed attempt to connect. Kept outside of `connecting`, so that a caller who
+    /// times out waiting for that lock can still read it.
     last_failure: Mutex<Option<(Instant, Arc<str>)>>,
 }
 
@@ -131,8 +131,8 @@ impl DnsLookup {
             });
             let ended = running.await;
             self.0 = None;
-            let (found, at) = ended.map_err(std::io::Error::other)?;
-            if at.elapsed() < Self::MAX_RESULT_AGE {
+            let (found, finished_at) = ended.map_err(std::io::Error::other)?;
+            if finished_at.elapsed() < Self::MAX_RESULT_AGE {
                 return found;
             }
         }
@@ -161,12 +161,12 @@ impl Client {
         registry: Arc<Registry>,
         dialer: Option<Dialer>,
     ) -> Result<Self, TlsError> {
-        let connector = Connector::new(&config.tls)?;
-        tokio::spawn(Registry::watch(Arc::downgrade(&registry)));
+        let tls_connector = Connector::new(&config.tls)?;
+        tokio::spawn(Registry::sweep_periodically(Arc::downgrade(&registry)));
         let inner = Inner {
             service: Arc::new(ClientService(requests)),
             registry,
-            connector,
+            tls_connector,
             dialer,
             config,
             opener: OnceLock::new(),
@@ -185,7 +185,7 @@ impl Client {
         request: Command,
         timeout: Duration,
     ) -> Result<Command, CallError> {
-        if let Some(connection) = self.inner.live(addr) {
+        if let Some(connection) = self.inner.live_connection(addr) {
             return connection.call(request, timeout).await;
         }
         let code = request.code;
@@ -208,7 +208,7 @@ impl Client {
 
     /// Sends a request that has no answer. Connects first if necessary, and returns when the request is queued.
     pub async fn oneway(&self, addr: &str, request: Command) -> Result<(), CallError> {
-        let connection = match self.inner.live(addr) {
+        let connection = match self.inner.live_connection(addr) {
             Some(connection) => connection,
             None => Box::pin(self.connect(addr)).await?,
         };
@@ -217,18 +217,18 @@ impl Client {
 
     /// The open connection to an address, if there is one.
     pub fn connection(&self, addr: &str) -> Option<Connection> {
-        self.inner.live(addr)
+        self.inner.live_connection(addr)
     }
 
     /// Returns the connection to an address, and makes it if there is none.
     pub async fn connect(&self, addr: &str) -> Result<Connection, CallError> {
         let peer = self.inner.peer(addr);
-        if let Some(connection) = peer.live() {
+        if let Some(connection) = peer.live_connection() {
             return Ok(connection);
         }
         let mut state = peer.connecting.lock().await;
         // Another caller may have connected while this one waited for the lock.
-        if let Some(connection) = peer.live() {
+        if let Some(connection) = peer.live_connection() {
             return Ok(connection);
         }
         // During the backoff after a failure, fail at once instead of waiting.
@@ -251,7 +251,7 @@ impl Client {
             Ok(connection) => {
                 *state = ConnectState::default();
                 *peer.last_failure.lock() = None;
-                *peer.live.lock() = Some(connection.clone());
+                *peer.live_connection.lock() = Some(connection.clone());
                 Ok(connection)
             }
             Err(reason) => {
@@ -297,13 +297,13 @@ impl Client {
 
     /// Applies this client's TLS settings to a connection of another protocol.
     pub async fn secure(&self, addr: &str, stream: TcpStream) -> std::io::Result<Stream> {
-        self.inner.secure(addr, stream).await
+        self.inner.start_tls_if_enabled(addr, stream).await
     }
 
     /// Closes the connection to an address. Calls that wait on it fail at once. The next request connects again.
     pub fn close(&self, addr: &str) {
         if let Some((_, peer)) = self.inner.peers.remove(addr)
-            && let Some(connection) = peer.live.lock().take()
+            && let Some(connection) = peer.live_connection.lock().take()
         {
             connection.close(CloseReason::Requested("closed by this side"));
         }
@@ -320,7 +320,7 @@ impl Client {
     }
 }
 
-/// Has `opener` make the client's connections.
+/// Installs the hook that opens the client's connections.
 ///
 /// # Panics
 /// If the client has one already.
@@ -329,16 +329,20 @@ pub(crate) fn set_opener(client: &Client, opener: impl Opener + 'static) {
     assert!(is_first, "a client has one opener");
 }
 
-/// The address for which the client uses a connection. The socket's peer may be a gateway.
+/// The address under which a connection is pooled. It differs from the socket's peer if the connection goes through a
+/// proxy.
 pub(crate) fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
     let mut peers = client.inner.peers.iter();
-    let peer = peers.find(|peer| peer.live().is_some_and(|live| live.id() == connection.id()))?;
+    let peer = peers.find(|peer| {
+        peer.live_connection()
+            .is_some_and(|live| live.id() == connection.id())
+    })?;
     Some(peer.addr.clone())
 }
 
 impl Peer {
-    fn live(&self) -> Option<Connection> {
-        let mut live = self.live.lock();
+    fn live_connection(&self) -> Option<Connection> {
+        let mut live = self.live_connection.lock();
         if live.as_ref().is_some_and(Connection::is_closed) {
             *live = None;
         }
@@ -355,7 +359,7 @@ impl Inner {
         let peer = || {
             Arc::new(Peer {
                 addr: addr.clone(),
-                live: Mutex::default(),
+                live_connection: Mutex::default(),
                 connecting: Default::default(),
                 last_failure: Mutex::default(),
             })
@@ -363,12 +367,12 @@ impl Inner {
         self.peers.entry(addr.clone()).or_insert_with(peer).clone()
     }
 
-    fn live(&self, addr: &str) -> Option<Connection> {
-        self.peers.get(addr)?.live()
+    fn live_connection(&self, addr: &str) -> Option<Connection> {
+        self.peers.get(addr)?.live_connection()
     }
 
-    async fn secure(&self, addr: &str, stream: TcpStream) -> std::io::Result<Stream> {
-        match &self.connector {
+    async fn start_tls_if_enabled(&self, addr: &str, stream: TcpStream) -> std::io::Result<Stream> {
+        match &self.tls_connector {
             Some(connector) => connector.connect(addr, stream).await,
             None => Ok(Stream::Plain(stream)),
         }
@@ -420,7 +424,7 @@ impl Inner {
             if peer == local {
                 return Err(std::io::ErrorKind::ConnectionRefused.into());
             }
-            let socket = self.secure(addr, stream).await?;
+            let socket = self.start_tls_if_enabled(addr, stream).await?;
             Ok((SocketOrPipe::Left(socket), peer, local))
         };
         let timeout = self.config.connect_timeout;
@@ -433,7 +437,7 @@ impl Inner {
             };
         let (stream, peer, local) = connected.map_err(|error| Arc::from(error.to_string()))?;
         let connection = Connection::new(ConnectionParams {
-            serialize: self
+            request_encoding: self
                 .config
                 .serialize
                 .map_or(RequestEncoding::AsIs, RequestEncoding::Always),
@@ -467,19 +471,19 @@ impl Inner {
     }
 }
 
-/// Makes the kernel end the connection when the other machine has been unreachable for `silence`. This limit also
-/// applies while the peer's receive buffer is full, so it must not be shorter than the pause that a busy peer is
-/// allowed.
-fn enable_keepalive(stream: &TcpStream, silence: Duration) -> std::io::Result<()> {
+/// Makes the kernel end the connection when the other machine has been unreachable for `timeout`. The kernel also
+/// applies this limit while a live peer's receive buffer is full, so it must exceed the time for which a busy peer may
+/// stop reading.
+fn enable_keepalive(stream: &TcpStream, timeout: Duration) -> std::io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // The kernel counts whole seconds.
-    let interval = (silence / 2).max(Duration::from_secs(1));
+    let interval = (timeout / 2).max(Duration::from_secs(1));
     let probes = TcpKeepalive::new()
         .with_time(interval)
         .with_interval(interval);
     socket.set_tcp_keepalive(&probes)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(silence.max(interval)))?;
+    socket.set_tcp_user_timeout(Some(timeout.max(interval)))?;
     Ok(())
 }
 

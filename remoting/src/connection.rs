@@ -47,11 +47,12 @@ pub(crate) struct ConnectionParams {
     pub(crate) id: u64,
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
+    /// The index of the server's listening address that accepted the connection.
     pub(crate) listener: usize,
     pub(crate) limits: Arc<Limits>,
     /// Memory limits that all connections of the server or client share. `budgets.queued` counts their unwritten bytes.
     pub(crate) budgets: Arc<Budgets>,
-    pub(crate) serialize: RequestEncoding,
+    pub(crate) request_encoding: RequestEncoding,
     /// A peer that sends nothing for this long after a request is considered dead. `None`, on the server side: no
     /// limit.
     pub(crate) dead_peer_timeout: Option<Duration>,
@@ -65,7 +66,7 @@ pub(crate) struct ConnectionParams {
 /// The client on whose behalf a gateway (a relaying proxy) has opened a connection.
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
-    /// Whether the service trusts that gateway.
+    /// Whether this server trusts the gateway to report its client's address.
     pub(crate) is_trusted: bool,
 }
 
@@ -83,15 +84,16 @@ pub(crate) struct Shared {
     outbox: Mutex<FrameBuffer>,
     /// Bytes in the task's own write buffer, which are no longer (or never were) in the outbox.
     pub(crate) unwritten: AtomicUsize,
-    /// Wakes the connection's task. `notified` says that there is something for it to do.
+    /// Wakes the connection's task.
     pub(crate) waker: AtomicWaker,
+    /// Set when the task has new work, so that it is woken only once for several frames.
     pub(crate) notified: AtomicBool,
     /// Requests of the peer that are not answered yet.
     in_flight: AtomicUsize,
     /// Read no more requests, and end when all are answered and all answers are written.
     pub(crate) draining: AtomicBool,
-    pub(crate) received: AtomicU64,
-    pub(crate) sent: AtomicU64,
+    pub(crate) received_bytes: AtomicU64,
+    pub(crate) sent_bytes: AtomicU64,
     /// Complete frames received.
     pub(crate) frames: AtomicU64,
     /// Whether a frame has arrived only in part.
@@ -103,9 +105,9 @@ pub(crate) struct Shared {
     /// Set once a close was requested or the task is ending. No more frames are accepted.
     closing: AtomicBool,
     close_reason: Mutex<Option<CloseReason>>,
-    /// Set once the task has finished and the socket is closed. `end` then wakes the waiters.
+    /// Set once the task has finished and the socket is closed.
     ended: AtomicBool,
-    end: Notify,
+    ended_signal: Notify,
 }
 
 impl Connection {
@@ -120,8 +122,8 @@ impl Connection {
                 notified: AtomicBool::new(false),
                 in_flight: AtomicUsize::new(0),
                 draining: AtomicBool::new(false),
-                received: AtomicU64::new(0),
-                sent: AtomicU64::new(0),
+                received_bytes: AtomicU64::new(0),
+                sent_bytes: AtomicU64::new(0),
                 frames: AtomicU64::new(0),
                 has_partial_frame: AtomicBool::new(false),
                 secure: AtomicBool::new(false),
@@ -130,7 +132,7 @@ impl Connection {
                 closing: AtomicBool::new(false),
                 close_reason: Mutex::new(None),
                 ended: AtomicBool::new(false),
-                end: Notify::new(),
+                ended_signal: Notify::new(),
             }),
         }
     }
@@ -144,7 +146,8 @@ impl Connection {
         self.shared.params.latencies.as_ref()
     }
 
-    /// Address of the other side, or of the client behind it if it is a trusted gateway. Access control needs `internal::source_of`.
+    /// The peer's address or, if the peer is a trusted gateway, that of the client behind it. Access control needs both
+    /// addresses, and must use `internal::source_of` instead.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
             Some(client) if client.is_trusted => client.address,
@@ -200,16 +203,16 @@ impl Connection {
 
     /// Bytes received so far.
     pub fn received_bytes(&self) -> u64 {
-        self.shared.received.load(Ordering::Relaxed)
+        self.shared.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Bytes sent so far.
     pub fn sent_bytes(&self) -> u64 {
-        self.shared.sent.load(Ordering::Relaxed)
+        self.shared.sent_bytes.load(Ordering::Relaxed)
     }
 
-    /// Queues frames and empties `frames`. All that is queued leaves in one write, and the connection's task is woken
-    /// once, however many calls come before it runs. If an error is returned, `frames` is unchanged.
+    /// Queues frames and empties `frames`. Repeated sends before the connection's task runs wake it only once, and
+    /// leave in one write. If an error is returned, `frames` is unchanged.
     pub fn send(&self, frames: &mut FrameBuffer) -> Result<(), SendError> {
         if frames.is_empty() {
             return Ok(());
@@ -231,25 +234,25 @@ impl Connection {
             self.budgets().queued.add(frames.len());
             outbox.append(frames);
         }
-        self.notify();
+        self.wake_task();
         Ok(())
     }
 
-    /// Whether `more` bytes may be queued behind `waiting` ones. Called with the outbox locked: the task sets
-    /// `closing` before it empties the outbox for the last time, so nothing is queued after that.
+    /// Fails if the connection is closed, or `new_bytes` more would exceed a limit. Must be called with the outbox
+    /// locked: the task sets `closing` before it empties the outbox for the last time, so that no frame is left behind.
     fn check_capacity(
         &self,
-        waiting: usize,
-        more: usize,
+        outbox_bytes: usize,
+        new_bytes: usize,
         limit: usize,
         urgent: bool,
     ) -> Result<(), SendError> {
         if self.is_closed() {
             return Err(self.closed_error());
         }
-        let queued = waiting + self.shared.unwritten.load(Ordering::Relaxed);
+        let queued = outbox_bytes + self.shared.unwritten.load(Ordering::Relaxed);
         // Neither limit applies while nothing is queued, so that every connection can make progress.
-        if queued > 0 && queued + more > limit {
+        if queued > 0 && queued + new_bytes > limit {
             return Err(SendError::OutboxFull {
                 peer: self.peer(),
                 queued,
@@ -267,7 +270,7 @@ impl Connection {
         Ok(())
     }
 
-    fn too_long(&self, len: usize) -> SendError {
+    fn too_long_error(&self, len: usize) -> SendError {
         SendError::TooLong {
             peer: self.peer(),
             len,
@@ -278,7 +281,7 @@ impl Connection {
     /// Sends a request that has no answer.
     pub fn oneway(&self, mut request: Command) -> Result<(), SendError> {
         request.mark_oneway();
-        request.opaque = self.shared.calls.opaque();
+        request.opaque = self.shared.calls.oneway_opaque();
         self.push_request(&mut request)
     }
 
@@ -293,7 +296,7 @@ impl Connection {
         mut request: Command,
         timeout: Duration,
     ) -> Result<PendingCall, CallError> {
-        let pending = self.begin_call(request.code, timeout, None, Instant::now())?;
+        let pending = self.register_call(request.code, timeout, None, Instant::now())?;
         request.opaque = pending.opaque;
         request.flag &= !(FLAG_RESPONSE | FLAG_ONEWAY);
         self.push_request(&mut request)?;
@@ -312,7 +315,7 @@ impl Connection {
         cx: &Context<'_>,
     ) -> Result<PendingCall, CallError> {
         let params = &self.shared.params;
-        let pending = self.begin_call(code, timeout, Some(cx.waker().clone()), now)?;
+        let pending = self.register_call(code, timeout, Some(cx.waker().clone()), now)?;
         if params.signer.is_some() {
             // The signature covers the fields as they are sent, so the request must be built first.
             let mut request = Command::request_with(code, header).with_body(body.clone());
@@ -328,7 +331,7 @@ impl Connection {
             let before = outbox.len();
             let len = outbox.push_request(serialize, code, pending.opaque, header, body);
             let allowed = if len > limits.max_frame_len {
-                Err(self.too_long(len))
+                Err(self.too_long_error(len))
             } else {
                 self.check_capacity(before, len, limits.outbox_bytes, false)
             };
@@ -338,11 +341,12 @@ impl Connection {
             }
             self.budgets().queued.add(len);
         }
-        self.notify();
+        self.wake_task();
         Ok(pending)
     }
 
-    fn begin_call(
+    /// Allocates an opaque and adds the call to the table of pending calls. Sends nothing.
+    fn register_call(
         &self,
         code: i32,
         timeout: Duration,
@@ -373,7 +377,7 @@ impl Connection {
 
     /// The encoding of requests, or `None` if each request states its own.
     fn request_encoding(&self, code: i32) -> Option<SerializeType> {
-        match self.shared.params.serialize {
+        match self.shared.params.request_encoding {
             // A binary header has 16 bits for the code.
             _ if i16::try_from(code).is_err() => Some(SerializeType::Json),
             RequestEncoding::AsIs => None,
@@ -393,7 +397,7 @@ impl Connection {
         let mut frames = FrameBuffer::new();
         let len = frames.push(request);
         let sent = if len > params.limits.max_frame_len {
-            Err(self.too_long(len))
+            Err(self.too_long_error(len))
         } else {
             self.send(&mut frames)
         };
@@ -436,7 +440,7 @@ impl Connection {
     /// Waits until the connection's task has ended and the socket is closed.
     pub async fn closed(&self) {
         loop {
-            let end = self.shared.end.notified();
+            let end = self.shared.ended_signal.notified();
             if self.shared.ended.load(Ordering::Acquire) {
                 return;
             }
@@ -448,9 +452,10 @@ impl Connection {
         &self.shared.params.budgets
     }
 
-    /// Whether this side opened the connection; only such connections have a dead-peer timeout. A client's task keeps
-    /// reading even while much waits to be written: if both sides stopped reading until the other reads, they would
-    /// wait for ever.
+    /// Whether this side opened the connection; only such connections have a dead-peer timeout.
+    ///
+    /// The task needs this for backpressure. A server stops reading while much waits to be written, but a client keeps
+    /// reading, because the two would deadlock if both stopped.
     pub(crate) fn is_client(&self) -> bool {
         self.shared.params.dead_peer_timeout.is_some()
     }
@@ -493,7 +498,7 @@ impl Connection {
         let before = self.shared.in_flight.fetch_sub(requests, Ordering::AcqRel);
         // That was the last unanswered request, so a draining connection can now end.
         if before == requests && self.shared.draining.load(Ordering::Acquire) {
-            self.notify();
+            self.wake_task();
         }
     }
 
@@ -526,14 +531,14 @@ impl Connection {
             .end_all(reason, || self.closed_error().into());
     }
 
-    /// Wakes the tasks that wait in [`closed`](Self::closed). Called after [`end`](Self::end) and after the service was
-    /// notified.
+    /// Wakes the tasks that wait in [`closed`](Self::closed). Called after [`end`](Self::end), once the request handler
+    /// has been notified of the close.
     pub(crate) fn set_ended(&self) {
         self.shared.ended.store(true, Ordering::Release);
-        self.shared.end.notify_waiters();
+        self.shared.ended_signal.notify_waiters();
     }
 
-    pub(crate) fn notify(&self) {
+    pub(crate) fn wake_task(&self) {
         if !self.shared.notified.swap(true, Ordering::AcqRel) {
             self.shared.waker.wake();
         }

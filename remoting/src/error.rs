@@ -36,7 +36,8 @@ pub enum CloseReason {
     /// The peer sent something that is not a frame.
     #[error("bad frame: {0}")]
     BadFrame(#[source] FrameError),
-    /// The budget for incomplete frames had no room for a large frame.
+    /// A large frame began to arrive, but the memory limit for partly received frames, shared by all connections, had
+    /// no room for it.
     #[error(
         "no room for a frame of {frame_len} bytes: begun frames of all connections already hold the {limit} bytes they may"
     )]
@@ -46,7 +47,7 @@ pub enum CloseReason {
         /// The limit for all connections together.
         limit: usize,
     },
-    /// More bytes waited for the peer than the outbox may hold.
+    /// The connection's outbox (its queue of bytes to write) exceeded its limit.
     #[error("{queued} bytes wait for the peer, {limit} are allowed")]
     OutboxFull {
         /// Bytes that waited.
@@ -69,7 +70,7 @@ pub enum CloseReason {
     /// The server or client shuts down.
     #[error("shutting down")]
     Shutdown,
-    /// The service panicked while it handled a request.
+    /// The request handler panicked.
     #[error("the service panicked: {0}")]
     Panic(Arc<str>),
     /// The server or client that owns the connection closed it.

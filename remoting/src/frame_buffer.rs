@@ -11,19 +11,20 @@ use minimq_protocol::{
 
 use crate::buffer_pool;
 
-/// Shorter bodies are copied after their head, which is cheaper than one more slice to write.
+/// Bodies shorter than this are copied after their head, which is cheaper than one more slice to write.
 const COPY_BELOW: usize = 2048;
-/// The number of pieces in one system call.
+/// Maximum number of slices in one vectored write.
 pub(crate) const MAX_SLICES: usize = 128;
 
-/// A buffer with at most this many bytes grows in place; a fuller one is followed by a new buffer.
+/// When the buffer of heads runs out of room, it is reallocated if it holds at most this many bytes. Otherwise a new
+/// buffer is started.
 const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST) / 2;
 /// Room reserved for one head.
 const TYPICAL_HEAD_LEN: usize = 768;
 
 /// A contiguous run of output bytes, which becomes one slice of a vectored write.
 enum Piece {
-    /// The next this many bytes of `FrameBuffer::heads`.
+    /// `Heads(n)` stands for the next `n` bytes of `FrameBuffer::heads`.
     Heads(usize),
     /// Bytes of an earlier `heads` buffer, which has been replaced and is no longer appended to.
     Detached(BytesMut),
@@ -155,7 +156,7 @@ impl FrameBuffer {
             std::mem::swap(self, other);
             return;
         }
-        // If `other` has many head bytes, take over its buffer instead of copying it.
+        // If `other` has many head bytes or detached pieces, take over its buffers instead of copying them.
         let is_detached = |piece: &Piece| matches!(piece, Piece::Detached(_));
         if other.pieces.iter().any(is_detached) || other.heads.len() > MAX_GROWABLE_LEN {
             self.detach_heads();
@@ -166,7 +167,7 @@ impl FrameBuffer {
             return;
         }
         // Otherwise copy its head bytes, and merge adjacent `Heads` pieces.
-        self.heads_mut(other.heads.len())
+        self.heads_with_room(other.heads.len())
             .extend_from_slice(&other.heads);
         for piece in other.pieces.drain(..) {
             match (piece, self.pieces.back_mut()) {
@@ -201,9 +202,9 @@ impl FrameBuffer {
         for (slot, piece) in slices.iter_mut().zip(&self.pieces) {
             *slot = match piece {
                 Piece::Heads(n) => {
-                    let (now, later) = heads.split_at(*n);
-                    heads = later;
-                    IoSlice::new(now)
+                    let (piece_bytes, rest) = heads.split_at(*n);
+                    heads = rest;
+                    IoSlice::new(piece_bytes)
                 }
                 Piece::Detached(buffer) => IoSlice::new(buffer),
                 Piece::Body(body) => IoSlice::new(body),
@@ -255,9 +256,10 @@ impl FrameBuffer {
         }
     }
 
-    /// The buffer to encode a head into, probably with room for `more` bytes. A full buffer is followed by a new one,
-    /// because enlarging it would copy it. The new one is larger if the full one was small.
-    fn heads_mut(&mut self, more: usize) -> &mut BytesMut {
+    /// Returns the buffer to append about `more` bytes to. If the current buffer lacks the room and is too large to
+    /// reallocate cheaply, it is detached, and replaced by one of the pool's next size class. The room is not
+    /// guaranteed: the buffer still grows on demand.
+    fn heads_with_room(&mut self, more: usize) -> &mut BytesMut {
         let capacity = self.heads.capacity();
         if capacity == 0 {
             self.heads = buffer_pool::take(buffer_pool::SMALLEST);
@@ -287,26 +289,26 @@ impl FrameBuffer {
     /// body.
     fn push_head(&mut self, body_len: usize, encode: impl FnOnce(&mut BytesMut)) -> usize {
         let copied = if body_len < COPY_BELOW { body_len } else { 0 };
-        let heads = self.heads_mut(TYPICAL_HEAD_LEN + copied);
+        let heads = self.heads_with_room(TYPICAL_HEAD_LEN + copied);
         let before = heads.len();
         encode(heads);
         let added = heads.len() - before;
-        self.added_to_heads(added);
+        self.record_head_bytes(added);
         added
     }
 
     fn push_body(&mut self, body: &Bytes) {
         if body.is_empty() {
         } else if body.len() < COPY_BELOW {
-            self.heads_mut(body.len()).extend_from_slice(body);
-            self.added_to_heads(body.len());
+            self.heads_with_room(body.len()).extend_from_slice(body);
+            self.record_head_bytes(body.len());
         } else {
             self.pieces.push_back(Piece::Body(body.clone()));
             self.len += body.len();
         }
     }
 
-    fn added_to_heads(&mut self, added: usize) {
+    fn record_head_bytes(&mut self, added: usize) {
         self.len += added;
         match self.pieces.back_mut() {
             Some(Piece::Heads(n)) => *n += added,

@@ -1,5 +1,6 @@
 //! [`FrameStream`]: a connection that reads and writes whole frames without parsing them. The proxy uses it to relay
-//! frames between clients and servers.
+//! frames between clients and servers. Outgoing frames wait in a `FrameQueue`, and a `FrameBudget` limits the memory
+//! that all streams buffer together.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -65,7 +66,7 @@ impl FrameQueue {
         self.frames.push_encoded(frame);
     }
 
-    /// Takes all frames of a queue with the same budget.
+    /// Moves all frames of `other`, which must share this queue's budget, to the end of this queue.
     pub fn append(&mut self, other: &mut Self) {
         debug_assert!(Arc::ptr_eq(&self.budgets, &other.budgets));
         self.frames.append(&mut other.frames);
@@ -171,12 +172,14 @@ impl FrameStream {
         }
     }
 
-    /// Writes the output, or discards it if the connection has failed. Reading reports the failure, after the peer's last frames.
+    /// Writes the queued frames. A write error discards them and is not returned: the caller can then still read the
+    /// peer's last frames, after which `poll_frame` reports the failure.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-            let used = self.output.frames.slices(&mut slices);
-            match ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..used])) {
+            let slice_count = self.output.frames.slices(&mut slices);
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..slice_count]))
+            {
                 Ok(0) | Err(_) => self.output.clear(),
                 Ok(written) => {
                     self.output.frames.advance(written);
@@ -197,7 +200,8 @@ impl FrameStream {
         poll_fn(|cx| self.poll_frame(cx)).await
     }
 
-    /// Writes the output, and waits until the peer has closed too. An earlier close could become a reset, which drops unsent bytes.
+    /// Writes the queued frames, shuts down the write half, and discards input until the peer closes too. Dropping a
+    /// socket with unread input would reset the connection, and lose the bytes not yet sent.
     pub async fn close(mut self) {
         set_reset_on_close(&self.stream, false);
         poll_fn(|cx| self.poll_flush(cx)).await;

@@ -47,18 +47,17 @@ pub struct Latency {
     pub oneway: bool,
     /// Whether the request was a long poll.
     pub held: bool,
-    /// The number of requests in each class of [`CLASS_ENDS_MS`]. Not cumulative.
+    /// The number of requests in each bucket of [`CLASS_ENDS_MS`]. Not cumulative.
     pub classes: [u64; BUCKETS],
     /// Sum of all latencies.
     pub sum: Duration,
 }
 
-/// Labels; each class as its upper end in ms and its count; the sum in ms.
+/// One histogram for a metrics exporter: `(labels, buckets, sum_ms)`, where each bucket is `(upper_bound_ms, count)`.
 pub type LatencyRow = ([(&'static str, String); 5], Vec<(f64, u64)>, f64);
 
 impl Latency {
-    /// The values for an exporter: labels with the names and values of RocketMQ 5.x, classes with their upper ends in
-    /// ms, and the sum in ms.
+    /// Converts this histogram for a metrics exporter, with the label names and values of RocketMQ 5.x.
     pub fn row(&self) -> LatencyRow {
         let labels = [
             ("protocol_type", "remoting".to_owned()),
@@ -71,8 +70,8 @@ impl Latency {
             ),
         ];
         let ends = CLASS_ENDS_MS.map(|end| end as f64).into_iter();
-        let classes = ends.chain([f64::INFINITY]).zip(self.classes).collect();
-        (labels, classes, self.sum.as_secs_f64() * 1000.0)
+        let buckets = ends.chain([f64::INFINITY]).zip(self.classes).collect();
+        (labels, buckets, self.sum.as_secs_f64() * 1000.0)
     }
 }
 
@@ -90,19 +89,22 @@ impl Default for Latencies {
     fn default() -> Self {
         // Each table gets one more index for unknown codes. The 4 are the combinations of the two flags, one-way and
         // long poll.
-        let kinds = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
+        let histogram_count = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
         Self {
-            histograms: (0..kinds).map(|_| OnceLock::new()).collect(),
+            histograms: (0..histogram_count).map(|_| OnceLock::new()).collect(),
         }
     }
 }
 
 impl Latencies {
+    /// Counts `count` requests that each took `time`.
     pub(crate) fn add(&self, key: HistogramKey, time: Duration, count: u64) {
         let request = index_of(request::ALL, key.request);
-        let pair = request * (response::ALL.len() + 1) + index_of(response::ALL, key.response);
-        let at = pair * 4 + usize::from(key.oneway) * 2 + usize::from(key.is_long_poll);
-        let Some(histogram) = self.histograms.get(at) else {
+        let code_pair_index =
+            request * (response::ALL.len() + 1) + index_of(response::ALL, key.response);
+        let index =
+            code_pair_index * 4 + usize::from(key.oneway) * 2 + usize::from(key.is_long_poll);
+        let Some(histogram) = self.histograms.get(index) else {
             return;
         };
         let histogram = histogram.get_or_init(Box::default);
@@ -116,19 +118,19 @@ impl Latencies {
         histogram.sum_micros.fetch_add(sum, Ordering::Relaxed);
     }
 
-    /// All combinations that have occurred.
+    /// A snapshot of every histogram that has counted a request.
     pub fn list(&self) -> Vec<Latency> {
-        let snapshot = |(at, histogram): (usize, &OnceLock<Box<Histogram>>)| {
+        let snapshot = |(index, histogram): (usize, &OnceLock<Box<Histogram>>)| {
             let histogram = histogram.get()?;
             // Invert the index computation of `add`.
-            let pair = at / 4;
+            let code_pair_index = index / 4;
             Some(Latency {
-                request: name(request::ALL, pair / (response::ALL.len() + 1)),
-                response: name(response::ALL, pair % (response::ALL.len() + 1)),
-                oneway: at & 2 != 0,
-                held: at & 1 != 0,
-                classes: std::array::from_fn(|class| {
-                    let count = histogram.buckets.get(class);
+                request: name(request::ALL, code_pair_index / (response::ALL.len() + 1)),
+                response: name(response::ALL, code_pair_index % (response::ALL.len() + 1)),
+                oneway: index & 2 != 0,
+                held: index & 1 != 0,
+                classes: std::array::from_fn(|bucket| {
+                    let count = histogram.buckets.get(bucket);
                     count.map_or(0, |count| count.load(Ordering::Relaxed))
                 }),
                 sum: Duration::from_micros(histogram.sum_micros.load(Ordering::Relaxed)),
@@ -146,10 +148,12 @@ impl Latencies {
 /// step.
 #[derive(Debug)]
 pub(crate) struct LatencyRecorder {
+    /// `None` if measuring is off.
     latencies: Option<Arc<Latencies>>,
     started_at: Instant,
     /// Code of the request that is answered next.
     pub(crate) request: i32,
+    /// The key and number of the consecutive answers that are not added to their histogram yet.
     pending: Option<(HistogramKey, u64)>,
 }
 
@@ -170,7 +174,7 @@ impl LatencyRecorder {
         }
     }
 
-    pub(crate) fn answered(&mut self, response: i32, oneway: bool) {
+    pub(crate) fn record_answer(&mut self, response: i32, oneway: bool) {
         if self.latencies.is_none() {
             return;
         }
@@ -217,7 +221,7 @@ pub(crate) struct DeferredLatency {
 }
 
 impl DeferredLatency {
-    pub(crate) fn answered(&self, response: i32, oneway: bool, count: u64) {
+    pub(crate) fn record_answer(&self, response: i32, oneway: bool, count: u64) {
         if let Some(latencies) = &self.latencies {
             let key = HistogramKey {
                 request: self.request,
@@ -272,7 +276,7 @@ mod tests {
         let mut tally = LatencyRecorder::new(Some(latencies.clone()));
         tally.request = request::SEND_MESSAGE_V2;
         for code in [0, 0, 14] {
-            tally.answered(code, false);
+            tally.record_answer(code, false);
         }
         let counts = || -> Vec<u64> {
             let list = latencies.list();

@@ -1,5 +1,7 @@
 //! The read buffer of a connection. Splits the received bytes into frames without copying, and adapts the buffer's size
 //! to the traffic. Memory for partly received frames is charged to a budget that all connections share.
+//!
+//! Buffers normally come from a pool, in a few *size classes*; a higher class is a larger buffer.
 
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ pub(crate) struct BudgetExhausted {
 pub(crate) struct Reader {
     buffer: BytesMut,
     /// The pool's size class for the next buffer; follows how much the peer sends at a time.
-    class: usize,
+    size_class: usize,
     small_reads: u8,
     /// Length of the incomplete frame at the front of the buffer, as far as known.
     next_frame_len: usize,
@@ -41,7 +43,7 @@ impl Reader {
     pub(crate) fn new(max_frame_len: usize, budgets: Arc<Budgets>) -> Self {
         Self {
             buffer: BytesMut::new(),
-            class: buffer_pool::SMALLEST,
+            size_class: buffer_pool::SMALLEST,
             small_reads: 0,
             next_frame_len: 0,
             max_frame_len,
@@ -53,7 +55,7 @@ impl Reader {
 
     /// The buffer, with room at its end for the next read.
     pub(crate) fn prepare_read(&mut self) -> Result<&mut BytesMut, BudgetExhausted> {
-        let size = buffer_pool::size_of_class(self.class);
+        let size = buffer_pool::size_of_class(self.size_class);
         let buffered = self.buffer.len();
         let spare = self.buffer.capacity() - buffered;
         let missing = self.next_frame_len.saturating_sub(buffered).max(1);
@@ -67,9 +69,9 @@ impl Reader {
             // The rest of the frame does not fit, or little room is left and the buffered bytes are cheap to copy. Move
             // them to a fresh buffer, one class larger if the frame exceeds this class.
             let class = if self.next_frame_len > size {
-                self.class + 1
+                self.size_class + 1
             } else {
-                self.class
+                self.size_class
             };
             self.move_to(buffer_pool::take(class.min(buffer_pool::LARGEST)), missing);
         }
@@ -91,8 +93,8 @@ impl Reader {
 
     fn grow_to(&mut self, capacity: usize) -> Result<(), BudgetExhausted> {
         // The smaller buffer is freed when the larger one replaces it, so only the difference counts.
-        let more = capacity - self.reserved.min(capacity);
-        if !self.budgets.partial_frames.try_reserve(more) {
+        let extra_bytes = capacity - self.reserved.min(capacity);
+        if !self.budgets.partial_frames.try_reserve(extra_bytes) {
             return Err(BudgetExhausted {
                 frame_len: self.next_frame_len,
             });
@@ -101,7 +103,7 @@ impl Reader {
         fresh.extend_from_slice(&self.buffer);
         self.replace(fresh);
         self.is_unpooled = true;
-        self.reserved += more;
+        self.reserved += extra_bytes;
         Ok(())
     }
 
@@ -109,13 +111,13 @@ impl Reader {
     /// the buffer raises the class, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
-            self.class = (self.class + 1).min(buffer_pool::LARGEST);
+            self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST);
             self.small_reads = 0;
-        } else if read < buffer_pool::size_of_class(self.class) / 8 {
+        } else if read < buffer_pool::size_of_class(self.size_class) / 8 {
             self.small_reads += 1;
             if self.small_reads >= SHRINK_AFTER {
                 self.small_reads = 0;
-                self.class = self.class.saturating_sub(1);
+                self.size_class = self.size_class.saturating_sub(1);
             }
         } else {
             self.small_reads = 0;
@@ -161,14 +163,14 @@ impl Reader {
             let compact = BytesMut::from(&self.buffer[..]);
             self.replace(compact);
         }
-        let more = self.buffer.capacity().saturating_sub(self.reserved);
-        if more > MAX_UNBUDGETED_BYTES {
-            if !self.budgets.partial_frames.try_reserve(more) {
+        let extra_bytes = self.buffer.capacity().saturating_sub(self.reserved);
+        if extra_bytes > MAX_UNBUDGETED_BYTES {
+            if !self.budgets.partial_frames.try_reserve(extra_bytes) {
                 return Err(BudgetExhausted {
                     frame_len: self.next_frame_len,
                 });
             }
-            self.reserved += more;
+            self.reserved += extra_bytes;
         }
         Ok(())
     }

@@ -18,8 +18,8 @@ use crate::limits::Limits;
 /// A connection and its counters at the last check.
 struct Entry {
     connection: Connection,
-    received: u64,
-    sent: u64,
+    received_bytes: u64,
+    sent_bytes: u64,
     frames: u64,
     idle_since: Instant,
     write_stalled_since: Instant,
@@ -28,6 +28,7 @@ struct Entry {
 
 pub(crate) struct Registry {
     limits: Arc<Limits>,
+    /// The memory limits, shared by all connections, for partly received frames and for queued writes.
     budgets: Arc<Budgets>,
     next_id: AtomicU64,
     entries: Mutex<HashMap<u64, Entry>>,
@@ -64,7 +65,7 @@ impl Registry {
             listener: 0,
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
-            serialize: RequestEncoding::AsPeer,
+            request_encoding: RequestEncoding::AsPeer,
             // Servers do not limit how long a client is silent after a request: a healthy client may pause, or may
             // not know the request. Heartbeats and the idle time find dead ones.
             dead_peer_timeout: None,
@@ -87,8 +88,8 @@ impl Registry {
         }
         let entry = Entry {
             connection: connection.clone(),
-            received: 0,
-            sent: 0,
+            received_bytes: 0,
+            sent_bytes: 0,
             frames: 0,
             idle_since: now,
             write_stalled_since: now,
@@ -110,7 +111,7 @@ impl Registry {
     }
 
     /// Checks all connections regularly, until the registry is dropped.
-    pub(crate) async fn watch(registry: Weak<Self>) {
+    pub(crate) async fn sweep_periodically(registry: Weak<Self>) {
         let interval = match registry.upgrade() {
             Some(registry) => registry.sweep_interval(),
             None => return,
@@ -146,8 +147,8 @@ impl Registry {
     }
 }
 
-/// Keeps a connection in the registry. Dropped when the connection's task ends, for whatever reason; then wakes those
-/// that wait for the connection's end.
+/// Keeps a connection in the registry until its task ends, for whatever reason. Dropping the guard closes the
+/// connection, unregisters it, and then wakes the tasks that wait for its end.
 pub(crate) struct RegistrationGuard {
     registry: Arc<Registry>,
     connection: Connection,
@@ -171,22 +172,22 @@ impl Entry {
     /// Updates the counters, and returns the reason to close the connection if a timeout has expired.
     fn check_timeouts(&mut self, now: Instant, limits: &Limits) -> Option<CloseReason> {
         let shared = &self.connection.shared;
-        let received = shared.received.load(Ordering::Relaxed);
-        let sent = shared.sent.load(Ordering::Relaxed);
+        let received = shared.received_bytes.load(Ordering::Relaxed);
+        let sent = shared.sent_bytes.load(Ordering::Relaxed);
         let frames = shared.frames.load(Ordering::Relaxed);
         let waiting = self.connection.queued_bytes();
         let has_partial_frame = shared.has_partial_frame.load(Ordering::Relaxed);
 
-        if received != self.received || sent != self.sent {
+        if received != self.received_bytes || sent != self.sent_bytes {
             self.idle_since = now;
         }
-        if sent != self.sent || waiting == 0 {
+        if sent != self.sent_bytes || waiting == 0 {
             self.write_stalled_since = now;
         }
         if frames != self.frames || !has_partial_frame {
             self.frame_incomplete_since = now;
         }
-        (self.received, self.sent, self.frames) = (received, sent, frames);
+        (self.received_bytes, self.sent_bytes, self.frames) = (received, sent, frames);
 
         let has_elapsed = |since: Instant, limit: Duration| now.duration_since(since) >= limit;
         if has_elapsed(self.write_stalled_since, limits.write_stall) {

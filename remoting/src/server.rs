@@ -65,7 +65,7 @@ impl ServerConfig {
 pub struct Server<S: Service> {
     inner: Arc<Inner<S>>,
     listeners: Vec<Listener>,
-    local: Vec<SocketAddr>,
+    local_addrs: Vec<SocketAddr>,
 }
 
 /// A running server. It continues when this handle is dropped; end it with [`shutdown`](Self::shutdown).
@@ -74,19 +74,20 @@ pub struct ServerHandle {
     pub(crate) pipes: PipeListener,
     registry: Arc<Registry>,
     counters: Arc<Counters>,
-    local: Vec<SocketAddr>,
+    local_addrs: Vec<SocketAddr>,
     stop: CancellationToken,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 struct Inner<S> {
     service: Arc<S>,
+    /// The open connections.
     registry: Arc<Registry>,
-    acceptor: Option<Arc<Acceptor>>,
+    tls_acceptor: Option<Arc<Acceptor>>,
     tls: ServerTls,
     counters: Arc<Counters>,
-    refusal_logged: Mutex<Option<Instant>>,
-    grpc_logged: Mutex<Option<Instant>>,
+    refusal_logged_at: Mutex<Option<Instant>>,
+    grpc_logged_at: Mutex<Option<Instant>>,
     latencies: OnceLock<Arc<Latencies>>,
     stop: CancellationToken,
 }
@@ -106,32 +107,32 @@ impl<S: Service> Server<S> {
             .iter()
             .map(|addr| listen(*addr).map(Listener::from))
             .collect::<io::Result<Vec<_>>>()?;
-        let local = listeners
+        let local_addrs = listeners
             .iter()
             .map(Listener::local_addr)
             .collect::<io::Result<Vec<_>>>()?;
-        let acceptor = Acceptor::new(config.tls.clone()).map_err(io::Error::other)?;
+        let tls_acceptor = Acceptor::new(config.tls.clone()).map_err(io::Error::other)?;
         let inner = Inner {
             service,
-            acceptor,
+            tls_acceptor,
             tls: config.tls,
             registry: Registry::new(config.limits),
             counters: Arc::default(),
-            refusal_logged: Mutex::new(None),
-            grpc_logged: Mutex::new(None),
+            refusal_logged_at: Mutex::new(None),
+            grpc_logged_at: Mutex::new(None),
             latencies: OnceLock::new(),
             stop: CancellationToken::new(),
         };
         Ok(Self {
             inner: Arc::new(inner),
             listeners,
-            local,
+            local_addrs,
         })
     }
 
     /// The addresses it listens on, in the order of the configuration.
     pub fn local_addrs(&self) -> &[SocketAddr] {
-        &self.local
+        &self.local_addrs
     }
 
     /// Its TLS settings.
@@ -149,10 +150,10 @@ impl<S: Service> Server<S> {
         let Self {
             inner,
             listeners,
-            local,
+            local_addrs,
         } = self;
         let stop = inner.stop.clone();
-        let mut tasks = vec![tokio::spawn(Registry::watch(Arc::downgrade(
+        let mut tasks = vec![tokio::spawn(Registry::sweep_periodically(Arc::downgrade(
             &inner.registry,
         )))];
         for (index, listener) in listeners.into_iter().enumerate() {
@@ -161,7 +162,7 @@ impl<S: Service> Server<S> {
             tasks.push(tokio::spawn(async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
-                    () = inner.accept(index, &listener) => {}
+                    () = inner.accept_loop(index, &listener) => {}
                 }
             }));
         }
@@ -169,7 +170,7 @@ impl<S: Service> Server<S> {
             pipes: PipeListener(Arc::<Inner<S>>::downgrade(&inner)),
             registry: inner.registry.clone(),
             counters: inner.counters.clone(),
-            local,
+            local_addrs,
             stop,
             tasks: Mutex::new(tasks),
         }
@@ -184,7 +185,7 @@ impl ServerHandle {
 
     /// The addresses it listens on, in the order of the configuration.
     pub fn local_addrs(&self) -> &[SocketAddr] {
-        &self.local
+        &self.local_addrs
     }
 
     /// All open connections.
@@ -227,7 +228,7 @@ impl ServerHandle {
                 connection.close(CloseReason::Shutdown);
             }
         }
-        // A connection may have been accepted while the list was made.
+        // Close any connection that was accepted after the list above was taken.
         for connection in self.registry.connections() {
             connection.close(CloseReason::Shutdown);
             connection.closed().await;
@@ -243,14 +244,14 @@ impl ServerHandle {
 }
 
 impl<S: Service> Inner<S> {
-    async fn accept(self: &Arc<Self>, index: usize, listener: &Listener) {
+    async fn accept_loop(self: &Arc<Self>, listener_index: usize, listener: &Listener) {
         let mut backoff = ACCEPT_BACKOFF.0;
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     backoff = ACCEPT_BACKOFF.0;
                     let peer = canonical_addr(peer);
-                    if let Err(error) = self.open(index, stream, peer) {
+                    if let Err(error) = self.spawn_connection(listener_index, stream, peer) {
                         tracing::debug!(%peer, %error, "connection lost as it was accepted");
                     }
                 }
@@ -265,7 +266,7 @@ impl<S: Service> Inner<S> {
         }
     }
 
-    fn open(
+    fn spawn_connection(
         self: &Arc<Self>,
         listener: usize,
         stream: TcpStream,
@@ -294,7 +295,7 @@ impl<S: Service> Inner<S> {
             ..self.registry.new_params(peer, local)
         });
         let Some(registration) = self.registry.add(&connection) else {
-            self.refuse(peer);
+            self.record_refusal(peer);
             return None;
         };
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
@@ -330,11 +331,11 @@ impl<S: Service> Inner<S> {
     ) -> Result<Stream, CloseReason> {
         let accept = async {
             if grpc_client::is_grpc_client(&stream).await?
-                && is_due(&self.grpc_logged, GRPC_LOG_INTERVAL)
+                && is_due(&self.grpc_logged_at, GRPC_LOG_INTERVAL)
             {
                 tracing::warn!(peer = %connection.peer(), port = connection.local().port(), "{}", grpc_client::wrong_port_warning());
             }
-            match &self.acceptor {
+            match &self.tls_acceptor {
                 Some(acceptor) => acceptor.accept(stream, connection.limits().handshake).await,
                 None => Ok(Stream::Plain(stream)),
             }
@@ -349,9 +350,9 @@ impl<S: Service> Inner<S> {
         }
     }
 
-    fn refuse(&self, peer: SocketAddr) {
+    fn record_refusal(&self, peer: SocketAddr) {
         self.counters.refused.fetch_add(1, Ordering::Relaxed);
-        if is_due(&self.refusal_logged, REFUSAL_LOG_INTERVAL) {
+        if is_due(&self.refusal_logged_at, REFUSAL_LOG_INTERVAL) {
             let limit = self.registry.limits().connections;
             tracing::warn!(%peer, "{limit} connections are open, no more are allowed: the new one is closed");
         }

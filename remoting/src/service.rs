@@ -29,10 +29,13 @@ pub trait Service: Send + Sync + 'static {
     /// Called before the complete frames of one read are handled.
     fn begin_of_read(&self, _session: &mut Self::Session) {}
 
-    /// Offers a complete frame before it is parsed, so that a service can read its most frequent requests faster.
-    /// Returns whether the service took it. It may only take requests with a JSON header, and must answer them in
-    /// [`end_of_read`](Self::end_of_read), after [`Answers::answers_to`]. Other frames go to
-    /// [`request`](Self::request). No frame is offered while the connection has too many requests in flight.
+    /// Offers a complete frame before it is parsed, so that a service can decode its most frequent requests on a fast
+    /// path. Returns whether the service took the frame. If not, the frame is parsed and goes to
+    /// [`request`](Self::request).
+    ///
+    /// The service may take only requests with a JSON header. It must answer them in
+    /// [`end_of_read`](Self::end_of_read), and first name their request code with [`Answers::answers_to`]. No frame is
+    /// offered while the connection has too many requests in flight.
     fn take_frame(&self, _session: &mut Self::Session, _frame: &Bytes) -> bool {
         false
     }
@@ -45,7 +48,7 @@ pub trait Service: Send + Sync + 'static {
     fn request(&self, session: &mut Self::Session, request: Command, answers: &mut Answers<'_>);
 
     /// Called after all complete frames of one read were handled, so that the service can process the collected
-    /// requests as a batch. May wait; meanwhile only this connection is not read.
+    /// requests as a batch. It may await. That pauses reading from this connection, but not from others.
     fn end_of_read(
         &self,
         _session: &mut Self::Session,

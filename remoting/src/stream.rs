@@ -29,7 +29,7 @@ impl Stream {
 /// What carries a connection: a socket, or a pipe within the process.
 pub(crate) type SocketOrPipe = Either<Stream, DuplexStream>;
 
-/// Chooses whether the system ends the connection with a reset when the socket is closed.
+/// Chooses whether closing the socket sends a TCP reset (`SO_LINGER` 0). Does nothing for a pipe.
 pub(crate) fn set_reset_on_close(stream: &SocketOrPipe, resets: bool) {
     let socket = match stream {
         Either::Left(Stream::Plain(socket)) => socket,

@@ -1,6 +1,8 @@
 //! The I/O task of one connection, on the server or client side. Only this task uses the socket. It splits the received
 //! bytes into frames, passes requests to the service and answers to the waiting calls (this side's requests), and then
 //! writes all output in one system call. Other tasks queue frames in the connection's *outbox*.
+//!
+//! Two memory *budgets* are shared by all connections: one for unwritten output, and one for partly received frames.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -51,22 +53,22 @@ struct Io {
     stream: SocketOrPipe,
     reader: Reader,
     /// The output that the socket has not accepted yet: immediate answers, and frames taken from the outbox.
-    writing: FrameBuffer,
-    recorder: LatencyRecorder,
+    output: FrameBuffer,
+    latency_recorder: LatencyRecorder,
     /// Answers of one read on their way to their calls, and the wakers of these calls. Kept to reuse the memory;
     /// empty between reads.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
-    answers: Vec<Box<Command>>,
+    received_answers: Vec<Box<Command>>,
     wakers: Vec<Waker>,
     /// Set to the earliest deadline of a call. Made at the first call.
     timer: Option<Pin<Box<Sleep>>>,
-    /// How many bytes of `writing` are charged to the budget, the limit on unwritten bytes that all connections share.
-    accounted: usize,
+    /// How many bytes of the output are currently charged to the budget.
+    budgeted_bytes: usize,
     /// Whether the stream may hold back written bytes until it is flushed.
     unflushed: bool,
     /// Bytes read since the task last waited or yielded.
     bytes_since_yield: usize,
-    /// Whether other callers have had a chance to run since the outbox was last taken.
+    /// Whether the last call of `should_yield_for_batching` returned true.
     has_yielded: bool,
 }
 
@@ -86,12 +88,12 @@ impl<S: Service> Task<S> {
                 connection.budgets().clone(),
             ),
             stream,
-            writing: FrameBuffer::new(),
-            recorder: LatencyRecorder::new(connection.latencies().cloned()),
-            answers: Vec::new(),
+            output: FrameBuffer::new(),
+            latency_recorder: LatencyRecorder::new(connection.latencies().cloned()),
+            received_answers: Vec::new(),
             wakers: Vec::new(),
             timer: None,
-            accounted: 0,
+            budgeted_bytes: 0,
             unflushed: false,
             bytes_since_yield: 0,
             has_yielded: false,
@@ -119,7 +121,7 @@ impl<S: Service> Task<S> {
             let serving = AssertUnwindSafe(self.serve(&mut session)).catch_unwind();
             let reason = serving
                 .await
-                .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
+                .unwrap_or_else(|panic| report_panic(&self.connection, &*panic));
             let connection = self.connection;
             set_reset_on_close(&self.io.stream, false);
             self.io.flush_before_close(&connection).await;
@@ -138,8 +140,11 @@ impl<S: Service> Task<S> {
     /// Returns why the connection must end.
     async fn serve(&mut self, session: &mut S::Session) -> CloseReason {
         loop {
-            let mut written = || self.service.answers_written(session);
-            let polled = poll_fn(|cx| self.io.poll(&self.connection, cx, &mut written));
+            let mut on_written = || self.service.answers_written(session);
+            let polled = poll_fn(|cx| {
+                self.io
+                    .poll_write_then_read(&self.connection, cx, &mut on_written)
+            });
             if let Err(reason) = polled.await {
                 return reason;
             }
@@ -147,19 +152,20 @@ impl<S: Service> Task<S> {
             // and continue with another batch.
             loop {
                 self.service.begin_of_read(session);
-                self.io.recorder.begin();
+                self.io.latency_recorder.begin();
                 let outcome = self.dispatch_frames(session);
                 let io = &mut self.io;
-                let mut answers = Answers::new(&mut io.writing, &self.connection, &mut io.recorder);
+                let mut answers =
+                    Answers::new(&mut io.output, &self.connection, &mut io.latency_recorder);
                 self.service.end_of_read(session, &mut answers).await;
-                self.io.recorder.flush();
+                self.io.latency_recorder.flush();
                 match outcome {
                     DispatchOutcome::Done => break,
                     DispatchOutcome::Paused => {
-                        let mut written = || self.service.answers_written(session);
+                        let mut on_written = || self.service.answers_written(session);
                         let polled = poll_fn(|cx| {
                             self.io
-                                .poll_backpressure(&self.connection, cx, &mut written)
+                                .poll_backpressure(&self.connection, cx, &mut on_written)
                         });
                         if let Err(reason) = polled.await {
                             return reason;
@@ -194,7 +200,7 @@ impl<S: Service> Task<S> {
         let mut frames = 0;
         let outcome = loop {
             // Only a server applies backpressure. If both sides stopped reading, they could deadlock.
-            if io.writing.len() >= limits.pause_bytes && !connection.is_client() {
+            if io.output.len() >= limits.pause_bytes && !connection.is_client() {
                 break DispatchOutcome::Paused;
             }
             let is_busy = connection.in_flight() >= limits.in_flight;
@@ -215,12 +221,12 @@ impl<S: Service> Task<S> {
             };
             frames += 1;
             if command.is_response() {
-                io.answers.push(Box::new(command));
+                io.received_answers.push(Box::new(command));
                 continue;
             }
             connection.set_peer_serialize(command.serialize);
-            io.recorder.request = command.code;
-            let mut answers = Answers::new(&mut io.writing, connection, &mut io.recorder);
+            io.latency_recorder.request = command.code;
+            let mut answers = Answers::new(&mut io.output, connection, &mut io.latency_recorder);
             if is_busy {
                 refuse_as_busy(&command, limits.in_flight, &mut answers);
             } else if command.code == request::INTRODUCE_CLIENT
@@ -234,11 +240,11 @@ impl<S: Service> Task<S> {
             }
         };
         let shared = &connection.shared;
-        if !io.answers.is_empty() {
+        if !io.received_answers.is_empty() {
             let stray = |answer: &Command| log_stray_answer(connection, answer);
             shared
                 .calls
-                .deliver_answers(&mut io.answers, &mut io.wakers, stray);
+                .deliver_answers(&mut io.received_answers, &mut io.wakers, stray);
         }
         shared.frames.fetch_add(frames, Ordering::Relaxed);
         shared
@@ -256,7 +262,7 @@ fn log_stray_answer(connection: &Connection, answer: &Command) {
     );
 }
 
-fn panicked(connection: &Connection, panic: &(dyn Any + Send)) -> CloseReason {
+fn report_panic(connection: &Connection, panic: &(dyn Any + Send)) -> CloseReason {
     let text = panic
         .downcast_ref::<&str>()
         .copied()
@@ -274,12 +280,13 @@ fn refuse_as_busy(request: &Command, limit: usize, answers: &mut Answers<'_>) {
 }
 
 impl Io {
-    /// Writes what waits and returns when something has been read. Calls `written` after each attempt to write.
-    fn poll(
+    /// Writes the pending output, and becomes ready when something has been read. Calls `on_written` after each attempt
+    /// to write.
+    fn poll_write_then_read(
         &mut self,
         connection: &Connection,
         cx: &mut Context<'_>,
-        written: &mut impl FnMut(),
+        on_written: &mut impl FnMut(),
     ) -> Poll<Result<(), CloseReason>> {
         let shared = &connection.shared;
         shared.waker.register(cx.waker());
@@ -295,11 +302,11 @@ impl Io {
                 }
                 self.take_outbox(connection);
             }
-            let dead_after = self.poll_deadlines(connection, cx);
+            let exceeded_silence_limit = self.poll_deadlines(connection, cx);
             if let Poll::Ready(Err(error)) = self.poll_write(connection, cx) {
                 return Poll::Ready(Err(io_close_reason(error)));
             }
-            written();
+            on_written();
             self.update_budget(connection);
             // A graceful shutdown is complete once everything is answered and written.
             if shared.draining.load(Ordering::Acquire) && self.is_done(connection) {
@@ -308,18 +315,18 @@ impl Io {
             if self.may_read(connection) {
                 match self.poll_read(connection, cx) {
                     Poll::Ready(result) => return Poll::Ready(result),
-                    // Read once more before the peer is considered dead: if this process was suspended, answers may
-                    // have arrived meanwhile.
-                    Poll::Pending => match dead_after {
+                    // Nothing has arrived. Only now may the peer be declared dead: if this process was suspended, its
+                    // deadlines may have passed although answers were waiting in the socket.
+                    Poll::Pending => match exceeded_silence_limit {
                         Some(after) => return Poll::Ready(Err(CloseReason::Silent { after })),
                         None => self
                             .reader
                             .shrink_when_idle()
-                            .map_err(|exhausted| no_room(connection, &exhausted))?,
+                            .map_err(|exhausted| budget_close_reason(connection, &exhausted))?,
                     },
                 }
             }
-            // Loop again if more frames were queued meanwhile, for example by the service's `written` callback.
+            // Sleep, unless more frames were queued meanwhile, for example by the `on_written` callback.
             if !shared.notified.load(Ordering::Acquire) {
                 self.bytes_since_yield = 0;
                 return Poll::Pending;
@@ -327,22 +334,23 @@ impl Io {
         }
     }
 
-    /// Whether to let other callers run before writing. If several calls wait, their callers probably send more, and
-    /// all of it leaves in one write. A single caller is never delayed.
+    /// Whether to let other tasks run before writing. If several calls are in flight, their callers will probably queue
+    /// more requests, which can then share one write. A single caller is never delayed.
     fn should_yield_for_batching(&mut self, connection: &Connection) -> bool {
         let shared = &connection.shared;
-        let several = shared.calls.len() > 1 && shared.notified.load(Ordering::Acquire);
+        let may_batch = shared.calls.len() > 1 && shared.notified.load(Ordering::Acquire);
         // Yield at most every other time, so that the write does follow.
-        self.has_yielded = several && !self.has_yielded;
+        self.has_yielded = may_batch && !self.has_yielded;
         self.has_yielded
     }
 
-    /// Writes without reading, until less than half of `pause_bytes` is left. Calls `written` as [`Io::poll`] does.
+    /// Writes without reading, until less than half of `pause_bytes` is left. Calls `on_written` after each attempt to
+    /// write.
     fn poll_backpressure(
         &mut self,
         connection: &Connection,
         cx: &mut Context<'_>,
-        written: &mut impl FnMut(),
+        on_written: &mut impl FnMut(),
     ) -> Poll<Result<(), CloseReason>> {
         let shared = &connection.shared;
         shared.waker.register(cx.waker());
@@ -353,12 +361,12 @@ impl Io {
         // the connection.
         self.poll_deadlines(connection, cx);
         let wrote = self.poll_write(connection, cx);
-        written();
+        on_written();
         self.update_budget(connection);
         match wrote {
             Poll::Ready(Err(error)) => Poll::Ready(Err(io_close_reason(error))),
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
-            Poll::Pending if self.writing.len() < connection.limits().pause_bytes / 2 => {
+            Poll::Pending if self.output.len() < connection.limits().pause_bytes / 2 => {
                 Poll::Ready(Ok(()))
             }
             // Frames queued meanwhile stay in the outbox and do not wake this task. Closing does.
@@ -368,43 +376,43 @@ impl Io {
 
     /// Whether nothing is left to do: all requests and calls are answered, and all is written.
     fn is_done(&self, connection: &Connection) -> bool {
-        self.writing.is_empty()
+        self.output.is_empty()
             && connection.in_flight() == 0
             && connection.calls() == 0
             && connection.queued_bytes() == 0
     }
 
-    /// Whether to read: not while too much waits to be written, for this peer or for all together. A connection that
-    /// is shutting down reads only answers to its own calls.
+    /// Whether to read from the socket. A server with unwritten output stops reading while that exceeds `pause_bytes`,
+    /// or the shared budget is full. During a shutdown, a connection reads only while its own calls await answers.
     fn may_read(&self, connection: &Connection) -> bool {
         if connection.shared.draining.load(Ordering::Acquire) && connection.calls() == 0 {
             return false;
         }
-        self.writing.is_empty()
+        self.output.is_empty()
             || connection.is_client()
-            || self.writing.len() < connection.limits().pause_bytes
+            || self.output.len() < connection.limits().pause_bytes
                 && !connection.budgets().queued.is_full()
     }
 
     /// Updates the budget and the other tasks' view of how much waits to be written.
     fn update_budget(&mut self, connection: &Connection) {
-        let unwritten = self.writing.len();
-        // Store this before the early return below: `Connection::take_outbox` also writes this counter, so it may be
-        // stale even if `accounted` is right.
+        let unwritten = self.output.len();
+        // Store this even if the budget needs no update: `Connection::take_outbox` also writes this counter, so it may
+        // be stale.
         connection
             .shared
             .unwritten
             .store(unwritten, Ordering::Relaxed);
-        if unwritten == self.accounted {
+        if unwritten == self.budgeted_bytes {
             return;
         }
         let queued = &connection.budgets().queued;
-        if unwritten > self.accounted {
-            queued.add(unwritten - self.accounted);
+        if unwritten > self.budgeted_bytes {
+            queued.add(unwritten - self.budgeted_bytes);
         } else {
-            queued.release(self.accounted - unwritten);
+            queued.release(self.budgeted_bytes - unwritten);
         }
-        self.accounted = unwritten;
+        self.budgeted_bytes = unwritten;
     }
 
     fn poll_read(
@@ -415,7 +423,7 @@ impl Io {
         let buffer = self
             .reader
             .prepare_read()
-            .map_err(|exhausted| no_room(connection, &exhausted))?;
+            .map_err(|exhausted| budget_close_reason(connection, &exhausted))?;
         let room = buffer.capacity() - buffer.len();
         match ready!(poll_read_buf(Pin::new(&mut self.stream), cx, buffer)) {
             Ok(0) => Poll::Ready(Err(CloseReason::Peer)),
@@ -423,7 +431,9 @@ impl Io {
                 self.reader.record_read(read, room);
                 self.bytes_since_yield += read;
                 let shared = &connection.shared;
-                shared.received.fetch_add(read as u64, Ordering::Relaxed);
+                shared
+                    .received_bytes
+                    .fetch_add(read as u64, Ordering::Relaxed);
                 shared.calls.record_received();
                 Poll::Ready(Ok(()))
             }
@@ -431,8 +441,9 @@ impl Io {
         }
     }
 
-    /// Writes what waits, or discards it if the peer has closed the connection. That is no error yet: the socket may still
-    /// hold the peer's last frames, such as one-way sends and offsets. The connection ends when they have been read.
+    /// Writes the pending output, or discards it if the peer has closed the connection. That is not reported as an
+    /// error, because the socket may still hold the peer's last frames, such as one-way sends and offset commits. The
+    /// connection ends when they have been read.
     fn poll_write(
         &mut self,
         connection: &Connection,
@@ -440,7 +451,7 @@ impl Io {
     ) -> Poll<io::Result<()>> {
         match ready!(self.poll_write_all(connection, cx)) {
             Err(error) if is_closed_by_peer(&error) => {
-                self.writing.clear();
+                self.output.clear();
                 self.unflushed = false;
                 Poll::Ready(Ok(()))
             }
@@ -454,9 +465,9 @@ impl Io {
         connection: &Connection,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        while !self.writing.is_empty() {
+        while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-            let used = self.writing.slices(&mut slices);
+            let used = self.output.slices(&mut slices);
             let written = match slices.get(..used) {
                 Some([slice]) => Pin::new(&mut self.stream).poll_write(cx, slice),
                 Some(many) => Pin::new(&mut self.stream).poll_write_vectored(cx, many),
@@ -466,11 +477,11 @@ impl Io {
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.writing.advance(written);
+            self.output.advance(written);
             self.unflushed = true;
             connection
                 .shared
-                .sent
+                .sent_bytes
                 .fetch_add(written as u64, Ordering::Relaxed);
         }
         if self.unflushed {
@@ -482,7 +493,7 @@ impl Io {
 
     fn take_outbox(&mut self, connection: &Connection) {
         // The bytes were added to the budget when they were queued.
-        self.accounted += connection.take_outbox(&mut self.writing);
+        self.budgeted_bytes += connection.take_outbox(&mut self.output);
     }
 
     /// Offers the waiting bytes to the socket once, without waiting for it. Then reads and discards what has arrived:
@@ -506,7 +517,7 @@ impl Io {
             Poll::Ready(())
         })
         .await;
-        self.writing.clear();
+        self.output.clear();
         self.update_budget(connection);
     }
 
@@ -518,8 +529,8 @@ impl Io {
         while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, self.stream.read(&mut unread)).await {}
     }
 
-    /// Ends timed-out calls and sets the timer to the next deadline. If the peer must be considered dead, returns for
-    /// how long it was allowed to be silent.
+    /// Fails timed-out calls and sets the timer to the next deadline. Returns the dead-peer timeout if the peer has
+    /// been silent for longer than that, otherwise `None`.
     fn poll_deadlines(
         &mut self,
         connection: &Connection,
@@ -553,7 +564,7 @@ impl Io {
     }
 }
 
-fn no_room(connection: &Connection, exhausted: &BudgetExhausted) -> CloseReason {
+fn budget_close_reason(connection: &Connection, exhausted: &BudgetExhausted) -> CloseReason {
     CloseReason::NoRoom {
         frame_len: exhausted.frame_len,
         limit: connection.budgets().partial_frames.limit(),

@@ -33,7 +33,7 @@ impl Connector {
             &settings.trust_cert_path,
         ];
         Ok(Some(Self {
-            config: Reloadable::new(files, || configure(settings))?,
+            config: Reloadable::new(files, || build_config(settings))?,
             settings: settings.clone(),
         }))
     }
@@ -47,7 +47,7 @@ impl Connector {
             .to_owned();
         let name = ServerName::try_from(host)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let config = self.config.get(|| configure(&self.settings));
+        let config = self.config.get(|| build_config(&self.settings));
         let stream = TlsConnector::from(config).connect(name, stream).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
@@ -57,11 +57,11 @@ impl ClientTls {
     /// Builds the rustls configuration, for a client that does not use the async runtime.
     #[doc(hidden)]
     pub fn to_rustls(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        configure(self)
+        build_config(self)
     }
 }
 
-fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
+fn build_config(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError::unusable("TLS versions", error))?
@@ -69,8 +69,8 @@ fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
         .with_custom_certificate_verifier(server_verifier(settings)?);
     let config = match (&settings.cert_path, settings.test_mode) {
         (Some(cert), false) => {
-            let why = "tls.client.certPath is of no use without its private key";
-            let key = required_path("tls.client.keyPath", why, &settings.key_path)?;
+            let why_required = "tls.client.certPath is of no use without its private key";
+            let key = required_path("tls.client.keyPath", why_required, &settings.key_path)?;
             let key = read_key("tls.client.keyPath", key, settings.key_password.as_deref())?;
             config
                 .with_client_auth_cert(read_chain("tls.client.certPath", cert)?, key)
@@ -83,6 +83,7 @@ fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
+/// Chooses how the server's certificate is verified: not at all, by its chain only, or by its chain and host name.
 fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     if let Some(warning) = settings.unchecked_authority() {
         tracing::warn!("{warning}");
@@ -90,8 +91,13 @@ fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, 
     if settings.test_mode || !settings.auth_server {
         return Ok(AnyServer::new());
     }
-    let why = "with tls.client.authServer=true certificates of servers are checked against it";
-    let path = required_path("tls.client.trustCertPath", why, &settings.trust_cert_path)?;
+    let why_required =
+        "with tls.client.authServer=true certificates of servers are checked against it";
+    let path = required_path(
+        "tls.client.trustCertPath",
+        why_required,
+        &settings.trust_cert_path,
+    )?;
     let roots = read_roots("tls.client.trustCertPath", path)?;
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
         .build()

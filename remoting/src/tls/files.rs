@@ -20,26 +20,28 @@ const OPENSSL_LEGACY_FLAGS: &str = "-provider legacy -provider default";
 /// A value that is built from files, and rebuilt when their modification times change.
 pub(super) struct Reloadable<T> {
     files: Vec<PathBuf>,
+    /// The modification times of `files` at the last attempt to load them, and the last value that was loaded
+    /// successfully.
     loaded: Mutex<(Vec<Option<SystemTime>>, Arc<T>)>,
 }
 
 impl<T> Reloadable<T> {
     pub(super) fn new(
         files: [&Option<PathBuf>; 3],
-        make: impl FnOnce() -> Result<Arc<T>, TlsError>,
+        load: impl FnOnce() -> Result<Arc<T>, TlsError>,
     ) -> Result<Self, TlsError> {
         let files: Vec<PathBuf> = files.into_iter().flatten().cloned().collect();
-        let loaded = Mutex::new((modification_times(&files), make()?));
+        let loaded = Mutex::new((modification_times(&files), load()?));
         Ok(Self { files, loaded })
     }
 
-    /// Calls `make` if a file has changed. If the new files cannot be used, the old result stays.
-    pub(super) fn get(&self, make: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
+    /// Returns the value, after calling `load` again if a file has changed. If that fails, returns the previous value.
+    pub(super) fn get(&self, load: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
         let current_times = modification_times(&self.files);
-        let (seen, loaded) = &mut *self.loaded.lock();
-        if *seen != current_times {
-            *seen = current_times;
-            match make() {
+        let (previous_times, loaded) = &mut *self.loaded.lock();
+        if *previous_times != current_times {
+            *previous_times = current_times;
+            match load() {
                 Ok(new) => {
                     *loaded = new;
                     tracing::info!("TLS certificates read again");
@@ -62,9 +64,9 @@ fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     files.iter().map(time).collect()
 }
 
-/// Reads a PEM file. `setting` is the configuration key, for errors. `convert` is the advice to give if the file is not
-/// PEM.
-fn read_pem(setting: &'static str, path: &Path, convert: &str) -> Result<String, TlsError> {
+/// Reads a PEM file. `setting` is the configuration key, for errors. `conversion_hint` is the error text if the file is
+/// not PEM; `FILE` in it stands for the path.
+fn read_pem(setting: &'static str, path: &Path, conversion_hint: &str) -> Result<String, TlsError> {
     let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(setting, path, error))?;
     // Keep only non-zero ASCII bytes, which is all that PEM has. This removes a byte order mark, and turns UTF-16 into
     // ASCII.
@@ -75,17 +77,18 @@ fn read_pem(setting: &'static str, path: &Path, convert: &str) -> Result<String,
         None => Err(TlsError::file(
             setting,
             path,
-            convert.replace("FILE", &path.display().to_string()),
+            conversion_hint.replace("FILE", &path.display().to_string()),
         )),
     }
 }
 
 fn read_certificates(setting: &'static str, path: &Path) -> Result<Chain, TlsError> {
-    let convert = "no certificate in it, in PEM. Convert DER with `openssl x509 -inform der -in FILE -out cert.pem`, \
+    let conversion_hint = "no certificate in it, in PEM. Convert DER with `openssl x509 -inform der -in FILE -out cert.pem`, \
                    PKCS #12 with `openssl pkcs12 -nokeys -in FILE -out cert.pem`";
-    let certificates = CertificateDer::pem_slice_iter(read_pem(setting, path, convert)?.as_bytes())
-        .collect::<Result<Chain, _>>()
-        .map_err(|error| TlsError::file(setting, path, error))?;
+    let certificates =
+        CertificateDer::pem_slice_iter(read_pem(setting, path, conversion_hint)?.as_bytes())
+            .collect::<Result<Chain, _>>()
+            .map_err(|error| TlsError::file(setting, path, error))?;
     if certificates.is_empty() {
         return Err(TlsError::file(setting, path, "no certificate in it"));
     }
@@ -126,18 +129,18 @@ fn expiry_warning(chain: &[CertificateDer<'_>], path: &Path) -> Option<String> {
 
 /// The end of a certificate's validity (RFC 5280, 4.1).
 fn not_after(certificate: &[u8]) -> Option<DateTime> {
-    fn member(outer: AnyRef<'_>, at: usize) -> Option<AnyRef<'_>> {
+    fn nth_member(outer: AnyRef<'_>, index: usize) -> Option<AnyRef<'_>> {
         let mut members = SliceReader::new(outer.value()).ok()?;
-        std::iter::from_fn(|| AnyRef::decode(&mut members).ok()).nth(at)
+        std::iter::from_fn(|| AnyRef::decode(&mut members).ok()).nth(index)
     }
     // Descend to `tbsCertificate` (member 0), its `validity` (4, after version, serial number, algorithm and issuer),
     // and `notAfter` (1).
-    let end = member(
-        member(member(AnyRef::from_der(certificate).ok()?, 0)?, 4)?,
+    let end = nth_member(
+        nth_member(nth_member(AnyRef::from_der(certificate).ok()?, 0)?, 4)?,
         1,
     )?;
-    let short = UtcTime::try_from(end).map(|time| time.to_date_time());
-    short
+    let utc_time = UtcTime::try_from(end).map(|time| time.to_date_time());
+    utc_time
         .or_else(|_| GeneralizedTime::try_from(end).map(|time| time.to_date_time()))
         .ok()
 }
@@ -160,11 +163,11 @@ pub(super) fn read_key(
     path: &Path,
     password: Option<&str>,
 ) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let convert = "no key in it, in PEM. Convert DER with `openssl pkey -inform der -in FILE -out key.pem`, \
+    let conversion_hint = "no key in it, in PEM. Convert DER with `openssl pkey -inform der -in FILE -out key.pem`, \
                    PKCS #12 with `openssl pkcs12 -nocerts -in FILE -out key.pem`";
-    let pem = read_pem(setting, path, convert)?;
+    let pem = read_pem(setting, path, conversion_hint)?;
     let file_error = |error: &dyn std::fmt::Display| TlsError::file(setting, path, error);
-    let encrypt_again = |why: &dyn std::fmt::Display| {
+    let decryption_error = |why: &dyn std::fmt::Display| {
         file_error(&format!(
             "the key cannot be decrypted ({why}). If the password is right, encrypt it with AES: \
              `openssl pkcs8 -topk8 -v2 aes-256-cbc {OPENSSL_LEGACY_FLAGS} -in {} -out new.key`",
@@ -174,14 +177,14 @@ pub(super) fn read_key(
     let private = match (pem.find("-----BEGIN ENCRYPTED PRIVATE KEY"), password) {
         // OpenSSL's legacy PEM encryption, which is not supported.
         _ if pem.contains("Proc-Type: 4,ENCRYPTED") => {
-            return Err(encrypt_again(&"it is not in PKCS #8"));
+            return Err(decryption_error(&"it is not in PKCS #8"));
         }
         (None, _) => {
             PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| file_error(&error))?
         }
         (Some(_), None) => return Err(file_error(&"the key is encrypted and no password is set")),
         (Some(at), Some(password)) => {
-            decrypt(&pem[at..], password).map_err(|why| encrypt_again(&why))?
+            decrypt(&pem[at..], password).map_err(|why| decryption_error(&why))?
         }
     };
     // Load the key once, so that an unsupported algorithm is reported with the file's name.
@@ -197,7 +200,7 @@ pub(super) fn read_key(
     }
 }
 
-/// `pem` begins with the key. Certificates may follow.
+/// Decrypts the PKCS #8 key with which `pem` begins. Ignores what follows, such as certificates.
 fn decrypt(pem: &str, password: &str) -> pkcs8::Result<PrivateKeyDer<'static>> {
     const END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
     let (_, document) =

@@ -1,6 +1,8 @@
-//! TLS as in `TlsSystemConfig` of RocketMQ 4.9.8: the settings of servers and clients under their usual keys. `files`
-//! reads the PEM files, `verify` checks certificates; `server` and `client` decide which connections are encrypted.
-//! `reading` decrypts what has arrived.
+//! TLS settings of servers and clients, read from RocketMQ's `tls.*` configuration keys (`TlsSystemConfig` of RocketMQ
+//! 4.9.8), and their errors.
+//!
+//! Of the submodules, `files` reads PEM files, `verify` checks certificates, `server` and `client` decide which
+//! connections are encrypted, and `reading` decrypts incoming data. `absent` stands in for them in a build without TLS.
 
 #[cfg(not(feature = "tls"))]
 mod absent;
@@ -143,10 +145,10 @@ impl ServerTls {
         files::file_expiry_warning(self.cert_path.as_ref().filter(|_| is_used)?)
     }
 
-    /// Reads the usual keys; `value` returns the value of a key. Unknown values mean the same as in Java: an unknown
-    /// mode is permissive, an unknown client authentication is none, and all but `true` is false.
+    /// Reads the `tls.*` keys; `value` looks up a key. Invalid values are treated as in RocketMQ: an unknown mode is
+    /// permissive, an unknown client authentication is none, and anything but `true` is false.
     pub fn from_keys(value: impl Fn(&str) -> Option<String>) -> Self {
-        let path = |key| text(&value, key).map(PathBuf::from);
+        let path = |key| non_empty(&value, key).map(PathBuf::from);
         Self {
             mode: match value("tls.server.mode").as_deref() {
                 Some("disabled") => TlsMode::Disabled,
@@ -160,7 +162,7 @@ impl ServerTls {
                 _ => ClientAuth::None,
             },
             key_path: path("tls.server.keyPath"),
-            key_password: text(&value, "tls.server.keyPassword"),
+            key_password: non_empty(&value, "tls.server.keyPassword"),
             cert_path: path("tls.server.certPath"),
             auth_client: flag(&value, "tls.server.authClient", false),
             trust_cert_path: path("tls.server.trustCertPath"),
@@ -213,15 +215,15 @@ impl ClientTls {
         }
     }
 
-    /// Reads the usual keys; `value` returns the value of a key. With `tls.client.trustCertPath`, `tls.client.authServer` is on
-    /// by default.
+    /// Reads the `tls.*` keys; `value` looks up a key. If `tls.client.trustCertPath` is set, `tls.client.authServer`
+    /// defaults to true.
     pub fn from_keys(value: impl Fn(&str) -> Option<String>) -> Self {
-        let path = |key| text(&value, key).map(PathBuf::from);
+        let path = |key| non_empty(&value, key).map(PathBuf::from);
         Self {
             enable: flag(&value, "tls.enable", false),
             test_mode: flag(&value, "tls.test.mode.enable", true),
             key_path: path("tls.client.keyPath"),
-            key_password: text(&value, "tls.client.keyPassword"),
+            key_password: non_empty(&value, "tls.client.keyPassword"),
             cert_path: path("tls.client.certPath"),
             auth_server: flag(
                 &value,
@@ -234,7 +236,7 @@ impl ClientTls {
     }
 }
 
-fn text(value: &impl Fn(&str) -> Option<String>, key: &str) -> Option<String> {
+fn non_empty(value: &impl Fn(&str) -> Option<String>, key: &str) -> Option<String> {
     value(key).filter(|text| !text.is_empty())
 }
 

@@ -35,14 +35,15 @@ pub struct Acceptor {
     settings: ServerTls,
     is_grpc: bool,
     config: Reloadable<Configs>,
-    plain_client_logged: Mutex<Option<Instant>>,
+    last_plain_client_warning: Mutex<Option<Instant>>,
 }
 
 struct Configs {
     standard: Arc<ServerConfig>,
-    /// Only on a gRPC port, for clients that send an invalid server name (SNI), which rustls would refuse. The name is
-    /// masked: its extension in the ClientHello gets a type that rustls ignores. This configuration restores the type
-    /// when it hashes the handshake, so that both sides hash the same bytes.
+    /// Only on a gRPC port, for clients that send an invalid server name (SNI), which rustls would refuse. Such a name
+    /// is *masked* before rustls sees it: its extension in the ClientHello is given a type that rustls ignores. But
+    /// both sides must hash the same handshake bytes, so this configuration *unmasks* (restores the type) when it
+    /// hashes them.
     unmasking: Option<Arc<ServerConfig>>,
 }
 
@@ -81,15 +82,15 @@ impl Configs {
 impl Acceptor {
     /// Reads the files, so that errors are reported at start. `None`: TLS is disabled.
     pub fn new(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
-        Self::with(settings, false)
+        Self::build(settings, false)
     }
 
     /// As [`Acceptor::new`], for a port that speaks HTTP/2.
     pub fn for_grpc(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
-        Self::with(settings, true)
+        Self::build(settings, true)
     }
 
-    fn with(settings: ServerTls, is_grpc: bool) -> Result<Option<Arc<Self>>, TlsError> {
+    fn build(settings: ServerTls, is_grpc: bool) -> Result<Option<Arc<Self>>, TlsError> {
         if settings.mode == TlsMode::Disabled {
             return Ok(None);
         }
@@ -103,12 +104,16 @@ impl Acceptor {
             settings,
             is_grpc,
             config,
-            plain_client_logged: Mutex::default(),
+            last_plain_client_warning: Mutex::default(),
         })))
     }
 
     /// Waits for the first byte, without a time limit, and performs the handshake if it is TLS.
-    pub async fn accept(&self, stream: TcpStream, handshake: Duration) -> io::Result<Stream> {
+    pub async fn accept(
+        &self,
+        stream: TcpStream,
+        handshake_timeout: Duration,
+    ) -> io::Result<Stream> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -117,7 +122,7 @@ impl Acceptor {
             let config = self.config.get(|| configure(&self.settings, self.is_grpc));
             // Boxed to keep this future small: there may be many connections that have not sent anything.
             let accept = Box::pin(config.accept(stream));
-            return match tokio::time::timeout(handshake, accept).await {
+            return match tokio::time::timeout(handshake_timeout, accept).await {
                 Ok(stream) => Ok(Stream::Tls(Box::new(stream?.into()))),
                 Err(_) => Err(io::Error::new(
                     io::ErrorKind::TimedOut,
@@ -143,7 +148,7 @@ impl Acceptor {
         );
         // Do not log the local health check (`minimq probe`), which tries a plain HTTP GET before it uses TLS.
         let is_probe = first_byte == b'G' && peer.ip().is_loopback();
-        if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG_INTERVAL) {
+        if !is_probe && is_due(&self.last_plain_client_warning, PLAIN_CLIENT_LOG_INTERVAL) {
             tracing::warn!(
                 %peer, port,
                 "a client without TLS was turned away: turn TLS on there (mqadmin: --tls-ca FILE; Java: -Dtls.enable=true; Spring Boot: \
@@ -161,7 +166,7 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
     } else {
         from_files(settings)?
     };
-    let clients = match is_grpc && settings.test_mode {
+    let verifier = match is_grpc && settings.test_mode {
         true => WebPkiClientVerifier::no_client_auth(),
         false => client_verifier(settings)?,
     };
@@ -169,7 +174,7 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::unusable("TLS versions", error))?
-            .with_client_cert_verifier(clients.clone())
+            .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(|error| {
                 TlsError::unusable("tls.server.keyPath and tls.server.certPath", error)
@@ -202,13 +207,14 @@ fn from_files(settings: &ServerTls) -> Result<(Chain, PrivateKeyDer<'static>), T
     ))
 }
 
+/// Fails: this build cannot generate the certificate for test mode.
 #[cfg(not(feature = "generated-certificate"))]
 fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let key = "tls.test.mode.enable";
     Err(TlsError::without(key, "generated-certificate"))
 }
 
-/// A generated certificate. Clients cannot verify it.
+/// Generates a self-signed certificate for test mode. Clients cannot verify it.
 #[cfg(feature = "generated-certificate")]
 fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])
@@ -219,7 +225,7 @@ fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
 }
 
 fn client_verifier(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    // Test mode ignores the setting: it asks for a certificate, and accepts any or none.
+    // Test mode ignores `client_auth`: it asks the client for a certificate, and accepts any or none.
     let auth = if settings.test_mode {
         ClientAuth::Optional
     } else {

@@ -36,7 +36,7 @@ pub(super) async fn read_record(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 /// Hides an invalid server name in a first record. If it returns true, the handshake needs the [`unmasking_provider`].
 pub(super) fn mask_if_invalid(record: &mut [u8]) -> bool {
     let hello = record.get_mut(RECORD_HEADER_LEN..).unwrap_or_default();
-    // The name follows the length of the list, its own type and its own length.
+    // Skip the five bytes before the name: the length of the name list (2), the name's type (1) and its length (2).
     let Some((at, [_, _, _, _, _, name @ ..])) = find_extension(hello, SERVER_NAME) else {
         return false;
     };
@@ -52,7 +52,7 @@ pub(super) fn mask_if_invalid(record: &mut [u8]) -> bool {
 /// The position and the content of an extension, if the message is a whole ClientHello (RFC 8446, section 4.1.2).
 fn find_extension(message: &[u8], extension_type: [u8; 2]) -> Option<(usize, &[u8])> {
     let mut rest = message.strip_prefix(&[CLIENT_HELLO])?;
-    // The message's length, the version and the random number.
+    // Skip the message's length, the version and the random number.
     rest.split_off(..3 + 2 + 32)?;
     let _session_id = take_vector(&mut rest, 1)?;
     let _cipher_suites = take_vector(&mut rest, 2)?;
@@ -60,9 +60,9 @@ fn find_extension(message: &[u8], extension_type: [u8; 2]) -> Option<(usize, &[u
     let mut extensions = take_vector(&mut rest, 2)?;
     loop {
         let at = message.len() - rest.len() - extensions.len();
-        let number = extensions.split_off(..2)?;
+        let found_type = extensions.split_off(..2)?;
         let content = take_vector(&mut extensions, 2)?;
-        if number == extension_type {
+        if found_type == extension_type {
             return Some((at, content));
         }
     }

@@ -131,7 +131,7 @@ impl ServerCertVerifier for ChainOnly {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // The verifier checks the chain before the name, so if the name is wrong, the rest is right.
+        // The verifier checks the chain before the name, so a name error implies that the chain is trusted.
         let verifier = &self.verifier;
         match verifier.verify_server_cert(
             end_entity,
