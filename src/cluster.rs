@@ -1,5 +1,7 @@
 //! [`Cluster`]: a whole cluster that runs in this process, on its own threads, for development and tests. Each of its
-//! servers (name server, broker, filter server, proxy) is called a *role*.
+//! servers (name server, broker, filter server, proxy) is called a *role*. A *broker key* is a configuration setting as
+//! in `broker.conf`. The optional *catalog* is a cluster-wide store of topics, groups and other metadata at the name
+//! servers.
 
 mod broker_keys;
 mod catalog;
@@ -38,8 +40,8 @@ pub struct ClusterBuilder {
     filter_servers: usize,
     has_proxy: bool,
     catalog: CatalogMode,
-    /// The user's broker keys.
-    sources: Sources,
+    /// Where the user's broker keys come from: a file, the environment, and calls of `set`.
+    config_sources: Sources,
     /// The broker keys that apply to every role. Filled in by `start`.
     shared_settings: Settings,
     /// Derived by `start` from the brokers' keys and the data folder.
@@ -129,20 +131,21 @@ impl ClusterBuilder {
     /// Reads broker keys from this file.
     #[must_use]
     pub fn config_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.sources = self.sources.with_file(Some(path.into()));
+        self.config_sources = self.config_sources.with_file(Some(path.into()));
         self
     }
 
-    /// Reads the `MINIMQ_` variables. An embedded cluster does not, because the environment is its application's.
+    /// Also reads broker keys from `MINIMQ_*` environment variables. Off by default, because an embedded cluster shares
+    /// the environment with its host application.
     pub(crate) fn with_environment(mut self) -> Self {
-        self.sources = self.sources.with_environment();
+        self.config_sources = self.config_sources.with_environment();
         self
     }
 
     /// Sets a broker key.
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
-        self.sources.set_key(key, value);
+        self.config_sources.set_key(key, value);
         self
     }
 
@@ -159,7 +162,7 @@ impl ClusterBuilder {
             tracing::warn!("{warning}");
         }
         // All roles share the user's TLS and metrics keys, except the metrics port, of which each needs its own.
-        self.shared_settings = security::given_keys(&first_broker, |key| {
+        self.shared_settings = security::explicit_settings(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
         self.shared_settings.extend(security.tls);
@@ -202,7 +205,7 @@ impl ClusterBuilder {
             .map(|(key, value)| (&**key, &**value))
     }
 
-    fn segment_size(&self) -> u64 {
+    fn commit_log_file_size(&self) -> u64 {
         match self.data {
             Data::Temporary => 16 << 20,
             Data::Folder(_) => LOG_FILE_SIZE,
@@ -278,7 +281,7 @@ impl Cluster {
             filter_servers: filter_servers::DEFAULT_COUNT.into(),
             has_proxy: cfg!(feature = "proxy"),
             catalog: CatalogMode::IfPresent,
-            sources: Sources::default(),
+            config_sources: Sources::default(),
             shared_settings: Vec::new(),
             name_server_setup: name_servers::Setup::default(),
         }
@@ -296,7 +299,8 @@ impl Cluster {
         &self.addresses.brokers
     }
 
-    /// `host:port` of each slave: the first of every broker, in their order, then the second ones, ….
+    /// `host:port` of each slave: the first slave of every master, in the order of the masters, then the second slave
+    /// of every master, and so on.
     #[must_use]
     pub fn slaves(&self) -> &[String] {
         &self.addresses.slaves

@@ -1,4 +1,8 @@
-//! The program `minimq`: starts a whole cluster with one command.
+//! The program `minimq`. By default it starts a whole cluster in one process. Its subcommands run a production node, a
+//! demo, a readiness probe or `mqadmin`.
+//!
+//! In the options, a *broker key* is a configuration setting as in `broker.conf`. The *catalog* is a cluster-wide store
+//! of topics, groups and other metadata. *Classic clients* use RocketMQ's remoting protocol rather than gRPC.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,7 +28,7 @@ use crate::ports::Ports;
 use crate::security::Security;
 use crate::{demo, filter_servers, probe, proxy};
 
-/// The brokers' ports follow the name server's, so `--port` must leave room for them.
+/// The brokers' ports follow the name server's in steps of 10, so `--port` must leave room for them.
 const MAX_PORT: i64 = u16::MAX as i64 - 10 * MAX_BROKERS;
 const MAX_BROKERS: i64 = 20;
 
@@ -184,8 +188,8 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Runs another program if this executable was invoked under that program's name. Release archives and the image hold
-/// only `minimq` and links to it, a third of the size of all six programs.
+/// Acts as another program, such as `mqbroker`, if this executable was invoked under that name, as BusyBox does.
+/// Releases ship only `minimq` and links to it, which takes a third of the space of six separate programs.
 fn run_by_program_name() -> Option<ExitCode> {
     let called = PathBuf::from(std::env::args_os().next()?);
     Some(match called.file_name()?.to_str()? {
@@ -212,16 +216,16 @@ pub fn proxy() -> ExitCode {
     minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
 }
 
-fn builder(options: &Options) -> Result<ClusterBuilder, String> {
+fn cluster_builder(options: &Options) -> Result<ClusterBuilder, String> {
     let ports = match options.port {
         Some(0) => Ports::Free,
         Some(port) => Ports::From(port),
         None => Ports::Usual,
     };
-    let all = i64::from(options.brokers) * i64::from(options.replicas);
-    if all > MAX_BROKERS {
+    let broker_count = i64::from(options.brokers) * i64::from(options.replicas);
+    if broker_count > MAX_BROKERS {
         return Err(format!(
-            "--brokers {} with --replicas {} needs {all} brokers, but at most {MAX_BROKERS} are possible",
+            "--brokers {} with --replicas {} needs {broker_count} brokers, but at most {MAX_BROKERS} are possible",
             options.brokers, options.replicas
         ));
     }
@@ -303,7 +307,7 @@ fn run_demo(what: Option<Demo>) -> Result<bool, String> {
 /// comes.
 fn start(options: &Options) -> Result<(), String> {
     let started = Instant::now();
-    let builder = builder(options)?;
+    let builder = cluster_builder(options)?;
     let config = builder
         .first_broker_config()
         .map_err(|error| error.to_string())?;
@@ -351,7 +355,7 @@ fn start(options: &Options) -> Result<(), String> {
         if is_tls_enforced {
             ready::announce("TLS is enforced: add --tls to the commands below");
         }
-        ready::announce(describe(&cluster, console.as_ref(), started));
+        ready::announce(ready_message(&cluster, console.as_ref(), started));
         shutdown.requested().await;
         ready::announce("stopping");
         drop(console);
@@ -359,7 +363,7 @@ fn start(options: &Options) -> Result<(), String> {
     })
 }
 
-fn describe(cluster: &Cluster, console: Option<&Console>, started: Instant) -> String {
+fn ready_message(cluster: &Cluster, console: Option<&Console>, started: Instant) -> String {
     let (name_servers, tool) = (cluster.name_server(), admin_command());
     // One name server suffices for the examples, and the whole list would need shell quoting.
     let name_server = name_servers.split(';').next().unwrap_or_default();
@@ -399,21 +403,22 @@ fn describe(cluster: &Cluster, console: Option<&Console>, started: Instant) -> S
     )
 }
 
-/// The command that runs mqadmin from any folder. It uses this program, because `cargo run` builds no other one, and a `mqadmin` on the
-/// path may be RocketMQ's.
+/// The shell command for mqadmin that the ready message suggests. It is this program's `admin` subcommand, because
+/// `cargo run` does not build `mqadmin`, and a `mqadmin` on the `PATH` may be RocketMQ's.
 fn admin_command() -> String {
     let Ok(executable) = std::env::current_exe() else {
         return "minimq admin".to_owned();
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join("minimq"));
-    let same = |other: PathBuf| other.canonicalize().is_ok_and(|other| other == executable);
+    let candidates = std::env::split_paths(&path).map(|folder| folder.join("minimq"));
+    let is_this_executable =
+        |other: PathBuf| other.canonicalize().is_ok_and(|other| other == executable);
     let name = executable.display().to_string();
     // The bare name works only if the first `minimq` on the path is this executable.
-    if found
+    if candidates
         .into_iter()
         .find(|other| other.is_file())
-        .is_some_and(same)
+        .is_some_and(is_this_executable)
     {
         "minimq admin".to_owned()
     } else if name.contains(char::is_whitespace) {

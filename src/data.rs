@@ -1,5 +1,6 @@
-//! Creates and checks the data folder of an embedded cluster or node. A marker file claims the folder, so that one with
-//! unrelated files is never used.
+//! Creates and checks the data folder of `minimq` (a whole cluster in one process) or `minimq node` (one machine of a
+//! larger cluster). A folder is *claimed* by writing a marker file into it. An unclaimed folder with unrelated files is
+//! refused.
 
 use std::path::{Path, PathBuf};
 
@@ -59,20 +60,22 @@ pub(crate) struct DataFolder {
 }
 
 impl DataFolder {
-    /// Opens or creates the folder. An unclaimed folder may already contain a restored store for the broker name `set`.
-    pub(crate) fn open(data: &Data, set: &str) -> Result<Self, DataError> {
+    /// Opens or creates the folder. An unclaimed folder may already contain a store restored from a backup, in the
+    /// subfolder `broker_name`.
+    pub(crate) fn open(data: &Data, broker_name: &str) -> Result<Self, DataError> {
         let (path, _temporary) = match data {
             Data::Folder(path) => (
-                std::path::absolute(path).map_err(|source| io(path, source))?,
+                std::path::absolute(path).map_err(|source| io_error(path, source))?,
                 None,
             ),
             Data::Temporary => {
                 let temporary = TemporaryFolder::new();
-                let temporary = temporary.map_err(|source| io(&std::env::temp_dir(), source))?;
+                let temporary =
+                    temporary.map_err(|source| io_error(&std::env::temp_dir(), source))?;
                 (temporary.path().to_owned(), Some(temporary))
             }
         };
-        create_private_folder(&path).map_err(|source| io(&path, source))?;
+        create_private_folder(&path).map_err(|source| io_error(&path, source))?;
         let folder = Self {
             is_new: !path.join(MARKER_FILE).exists(),
             path,
@@ -80,7 +83,7 @@ impl DataFolder {
         };
         // Check before claiming, so that a refused folder still counts as new.
         folder.check_space()?;
-        claim(&folder.path, set)?;
+        claim(&folder.path, broker_name)?;
         Ok(folder)
     }
 
@@ -89,12 +92,12 @@ impl DataFolder {
         self.is_new
     }
 
-    /// Claims a folder for `minimq node`, and returns its absolute path. It may already contain a restored store for
-    /// the broker name `set`. Free space is not checked, so that consumers can still read from a full disk.
-    pub(crate) fn claim_for_node(path: &Path, set: &str) -> Result<PathBuf, DataError> {
-        let path = std::path::absolute(path).map_err(|source| io(path, source))?;
-        create_private_folder(&path).map_err(|source| io(&path, source))?;
-        claim(&path, set)?;
+    /// Claims a folder for `minimq node`, and returns its absolute path. It may already contain a restored store in the
+    /// subfolder `broker_name`. Free space is not checked, so that consumers can still read from a full disk.
+    pub(crate) fn claim_for_node(path: &Path, broker_name: &str) -> Result<PathBuf, DataError> {
+        let path = std::path::absolute(path).map_err(|source| io_error(path, source))?;
+        create_private_folder(&path).map_err(|source| io_error(&path, source))?;
+        claim(&path, broker_name)?;
         Ok(path)
     }
 
@@ -104,7 +107,7 @@ impl DataFolder {
 
     fn check_space(&self) -> Result<(), DataError> {
         let path = &self.path;
-        let disk = rustix::fs::statvfs(path).map_err(|error| io(path, error.into()))?;
+        let disk = rustix::fs::statvfs(path).map_err(|error| io_error(path, error.into()))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if free < MIN_FREE_BYTES {
             return Err(DataError::NoSpace {
@@ -116,22 +119,23 @@ impl DataFolder {
     }
 }
 
-/// Marks a folder as a cluster's, unless it has other entries than the store of this set.
-fn claim(path: &Path, set: &str) -> Result<(), DataError> {
+/// Writes the marker file if it is missing. Fails if an unclaimed folder contains anything but `lost+found` and the
+/// store `broker_name`.
+fn claim(path: &Path, broker_name: &str) -> Result<(), DataError> {
     let marker = path.join(MARKER_FILE);
     if marker.exists() {
         return Ok(());
     }
-    for entry in std::fs::read_dir(path).map_err(|source| io(path, source))? {
-        let name = entry.map_err(|source| io(path, source))?.file_name();
-        if name != LOST_AND_FOUND && name != set {
+    for entry in std::fs::read_dir(path).map_err(|source| io_error(path, source))? {
+        let name = entry.map_err(|source| io_error(path, source))?.file_name();
+        if name != LOST_AND_FOUND && name != broker_name {
             return Err(DataError::Foreign(path.to_owned()));
         }
     }
-    std::fs::write(&marker, "1\n").map_err(|source| io(&marker, source))
+    std::fs::write(&marker, "1\n").map_err(|source| io_error(&marker, source))
 }
 
-fn io(path: &Path, source: std::io::Error) -> DataError {
+fn io_error(path: &Path, source: std::io::Error) -> DataError {
     DataError::Io {
         path: path.to_owned(),
         source,

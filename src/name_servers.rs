@@ -1,5 +1,5 @@
-//! Starts the name servers of an embedded cluster or of a `minimq node`. Several name servers form a Raft group, which
-//! elects the brokers' masters.
+//! Starts the name servers of an embedded cluster (a whole cluster in one process) or of a `minimq node` (one machine's
+//! servers in one process). Several name servers form a Raft group, which elects the brokers' masters.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +28,9 @@ pub(crate) struct Setup {
     /// Whether to store a catalog (the cluster-wide settings), for which even a single name server needs a Raft log.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
+    /// Set if the name server runs inside a `minimq node`.
     pub(crate) node: Option<InNode>,
+    /// A description of the cluster's machines, which the name server reports to admin tools.
     pub(crate) deployment: Option<Deployment>,
 }
 
@@ -52,7 +54,7 @@ pub(crate) fn server_folder(folder: &Path, index: usize) -> PathBuf {
 }
 
 /// How many name servers have a Raft log below `folder`.
-pub(crate) fn raft_members(folder: &Path) -> usize {
+pub(crate) fn count_raft_members(folder: &Path) -> usize {
     (0..)
         .take_while(|index| server_folder(folder, *index).join(RAFT_FOLDER).exists())
         .count()
@@ -68,7 +70,8 @@ pub(crate) fn start(
     let mut addresses: Vec<_> = (0..count)
         .map(|index| SocketAddr::new(host, ports.name_server(index)))
         .collect();
-    // Each name server must know all ports in advance. They stay reserved until all servers listen.
+    // Raft members must know each other's ports before they start. If the system chooses the ports, reserve them now,
+    // and hold them until all servers listen.
     let mut reserved = Vec::new();
     if setup.needs_raft(count) && ports == Ports::Free {
         for address in &mut addresses {
@@ -78,12 +81,12 @@ pub(crate) fn start(
         }
     }
     let start = |index| {
-        let metrics = if index == 0 { ports.metrics(None) } else { 0 };
-        start_one(index, &addresses, metrics, folder, setup)
+        let metrics_port = if index == 0 { ports.metrics(None) } else { 0 };
+        start_one(index, &addresses, metrics_port, folder, setup)
     };
     let started: Result<_, _> = (0..count).map(start).collect();
     started.map_err(|error| match error {
-        // Replace the error, whose advice names keys that an embedded cluster does not accept.
+        // Replace the error, because its advice names configuration keys that an embedded cluster does not accept.
         ClusterError::NameServer(StartError::Consensus(LogError::InUse { .. })) => {
             let reason = "another broker has this store open: stop that cluster, or choose another folder with --data";
             ClusterError::Data(DataError::Io {
@@ -95,11 +98,11 @@ pub(crate) fn start(
     })
 }
 
-/// Starts the name server that listens on `addresses[index]`, with this port for metrics.
+/// Starts the name server that listens on `addresses[index]`.
 pub(crate) fn start_one(
     index: usize,
     addresses: &[SocketAddr],
-    metrics: u16,
+    metrics_port: u16,
     folder: &Path,
     setup: &Setup,
 ) -> Result<Running, ClusterError> {
@@ -112,7 +115,7 @@ pub(crate) fn start_one(
     };
     start_member(
         &group,
-        (addresses[index], metrics),
+        (addresses[index], metrics_port),
         &server_folder(folder, index),
         setup,
     )
@@ -121,7 +124,7 @@ pub(crate) fn start_one(
 /// Starts one name server of a group, with its files in `own_folder`.
 pub(crate) fn start_member(
     group: &Group,
-    (listen, metrics): (SocketAddr, u16),
+    (listen, metrics_port): (SocketAddr, u16),
     own_folder: &Path,
     setup: &Setup,
 ) -> Result<Running, ClusterError> {
@@ -132,7 +135,7 @@ pub(crate) fn start_member(
         ("bindAddress", listen.ip().to_string()),
         ("kvConfigPath", path("kvConfig.json")),
         ("configStorePath", path("namesrv.properties")),
-        ("metricsPromExporterPort", metrics.to_string()),
+        ("metricsPromExporterPort", metrics_port.to_string()),
     ] {
         sources.set_key(key, &value);
     }

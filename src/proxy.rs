@@ -1,4 +1,5 @@
-//! Starts a gRPC proxy in a broker's process, configured from that broker's keys. Needs the feature `proxy`.
+//! Starts a gRPC proxy in a broker's process, configured from that broker's settings. Without the feature `proxy`, the
+//! second `role` module provides stubs.
 
 #[cfg(feature = "proxy")]
 pub(crate) use role::host;
@@ -18,15 +19,16 @@ mod role {
 
     pub(crate) use minimq_proxy::Running;
 
-    /// For `mqbroker --enable-proxy`.
+    /// The callbacks with which `mqbroker --enable-proxy` checks and starts its proxy. `broker_file` returns the broker
+    /// configuration file that the proxy's JSON file names.
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = Some(StartProxy {
         broker_file: |json_file| Ok(JsonFile::read(json_file)?.broker_file),
         check: |broker, json_file| {
-            check(&load_with_file(broker, json_file)?.get()).map_err(not_started)
+            check(&load_with_file(broker, json_file)?.get()).map_err(start_error)
         },
         start: |broker, json_file, local| {
             let running = start_in(&host(Some(local)), &load_with_file(broker, json_file)?)
-                .map_err(not_started)?;
+                .map_err(start_error)?;
             ready::announce(format_args!(
                 "The proxy listens on {}",
                 running.local_addr()
@@ -44,7 +46,7 @@ mod role {
         }
     }
 
-    fn not_started(error: impl std::fmt::Display) -> String {
+    fn start_error(error: impl std::fmt::Display) -> String {
         format!("the proxy does not start: {error}")
     }
 
@@ -55,10 +57,11 @@ mod role {
         json_file: Option<&Path>,
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
-        let keys = broker.to_arc();
-        // Visit each broker key, and drop the file's value if it is a broker setting and equals the broker's. The
-        // broker authenticates the proxy's clients, so a field such as authenticationEnabled is then already in effect.
-        keys.show(&mut |key, broker_value| {
+        let broker_config = broker.to_arc();
+        // The proxy's file may repeat broker settings, such as `authenticationEnabled`. They are not the proxy's to
+        // apply: the broker authenticates the proxy's clients. Drop those that the broker already has with the same
+        // value. `show` visits each broker key.
+        broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {
                     name != key.name || broker_value.as_ref() != Some(value)
@@ -68,7 +71,7 @@ mod role {
         let has_certificate = file_values
             .iter()
             .any(|(name, ..)| name == "tls.server.certPath");
-        let (overriding, inherited) = shared_keys(&keys)
+        let (overriding, inherited) = shared_keys(&broker_config)
             .into_iter()
             // The broker's TLS test mode would override the file's certificate.
             .filter(|(name, _)| !(has_certificate && *name == "tls.test.mode.enable"))
@@ -80,7 +83,7 @@ mod role {
             .with_values(inherited)
             .with_values(file_values)
             .with_values(overriding);
-        let config = ProxyConfig::load(&sources).map_err(not_started)?;
+        let config = ProxyConfig::load(&sources).map_err(start_error)?;
         for warning in config.warnings() {
             tracing::warn!("{warning}");
         }
@@ -110,11 +113,11 @@ mod role {
         shared
     }
 
-    /// Starts a proxy on `grpcServerPort`. With `may_move` it takes a free port if that one is in use.
+    /// Starts a proxy on `grpcServerPort`, or with `fall_back_to_free_port` on any port if that one is in use.
     pub(crate) fn start(
         broker: &BrokerConfig,
         local: &LocalBrokers,
-        may_move: bool,
+        fall_back_to_free_port: bool,
     ) -> Result<Running, String> {
         let mut sources = Sources::default();
         for (name, value) in shared_keys(broker) {
@@ -123,13 +126,15 @@ mod role {
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
         let started = match start_in(&host(Some(local)), &load(&sources)?) {
-            Err(StartError::Io(error)) if may_move && error.kind() == ErrorKind::AddrInUse => {
+            Err(StartError::Io(error))
+                if fall_back_to_free_port && error.kind() == ErrorKind::AddrInUse =>
+            {
                 sources.set_key("grpcServerPort", "0");
                 start_in(&host(Some(local)), &load(&sources)?)
             }
             started => started,
         };
-        started.map_err(not_started)
+        started.map_err(start_error)
     }
 }
 

@@ -1,5 +1,8 @@
-//! Derives the TLS and access control settings of name servers and filter servers from the broker configuration, which
-//! is the only one that the user of an embedded cluster or node gives.
+//! Derives the TLS and access control settings of name servers and filter servers from the broker configuration. When
+//! these servers run in one process with a broker, the operator configures only the broker.
+//!
+//! There are two kinds of access control: *accounts* in an ACL file (`aclEnable`, as in RocketMQ 4), and *users*
+//! (`authenticationEnabled`, ACL 2.0).
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
@@ -15,10 +18,10 @@ use crate::key_values::{Settings, setting};
 /// The security settings derived from the broker configuration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security {
-    /// The `tls.` keys that the user gives a value. All roles have to agree on them.
+    /// The `tls.*` keys that were set explicitly. All servers must use the same values.
     pub(crate) tls: Settings,
     pub(crate) has_access_control: bool,
-    /// The account with which the brokers sign.
+    /// The credentials with which the brokers sign their own requests.
     pub(crate) account: Option<Credentials>,
     /// The name servers' access control settings. Empty if they run without access control.
     pub(crate) name_server_settings: Settings,
@@ -26,23 +29,26 @@ pub(crate) struct Security {
 
 impl Security {
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
-        let keys = config.get();
+        let broker_config = config.get();
         let mut security = Self {
-            tls: given_keys(config, |key| key.starts_with("tls.")),
-            has_access_control: keys.broker.acl_enable || keys.users.authentication_enabled,
-            account: own_account(&keys).map(|(name, secret)| Credentials::new(name, &secret)),
+            tls: explicit_settings(config, |key| key.starts_with("tls.")),
+            has_access_control: broker_config.broker.acl_enable
+                || broker_config.users.authentication_enabled,
+            account: own_account(&broker_config)
+                .map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
         // Protect the name servers only if the brokers sign as an admin. With any other account they could not
         // register.
-        if keys.broker.acl_enable && signs_as_admin(&keys) {
-            security.name_server_settings = account_settings(&keys);
+        if broker_config.broker.acl_enable && signs_as_admin(&broker_config) {
+            security.name_server_settings = account_settings(&broker_config);
         }
         security
     }
 
-    /// Enables access control at the name servers if the brokers have it, because the catalog of cluster settings holds
-    /// passwords. Returns the user settings for the name servers.
+    /// Called if the name servers store the cluster-wide metadata, which includes passwords. They must then have access
+    /// control whenever the brokers do, so this enables it, or fails if it cannot. Returns the name servers' settings
+    /// for ACL 2.0 users, or `None` if users are disabled.
     pub(crate) fn protect_name_servers(
         &mut self,
         first_broker: &BrokerConfig,
@@ -58,7 +64,7 @@ impl Security {
                  innerClientAuthenticationCredentials, or an admin account of aclFile in accessKey and secretKey",
             );
         }
-        Ok(users_of(first_broker))
+        Ok(name_server_user_settings(first_broker))
     }
 
     /// A warning if the brokers have access control but the name servers do not.
@@ -70,8 +76,8 @@ impl Security {
     }
 }
 
-/// Those of the selected keys that the user gives a value.
-pub(crate) fn given_keys(
+/// The keys for which `is_selected` is true and that were set explicitly, with their values.
+pub(crate) fn explicit_settings(
     config: &Config<BrokerConfig>,
     is_selected: impl Fn(&str) -> bool,
 ) -> Settings {
@@ -85,8 +91,9 @@ pub(crate) fn given_keys(
     given
 }
 
-/// How a name server checks the users of a broker in its process.
-pub(crate) fn users_of(broker: &BrokerConfig) -> Option<UserSettings> {
+/// The settings with which a name server authenticates against the users file of a broker in the same process. `None`
+/// if the broker has users disabled.
+pub(crate) fn name_server_user_settings(broker: &BrokerConfig) -> Option<UserSettings> {
     broker.users.authentication_enabled.then(|| UserSettings {
         file: users_folder(broker).join(USERS_FILE),
         cluster: broker.broker.broker_cluster_name.clone(),
@@ -95,8 +102,8 @@ pub(crate) fn users_of(broker: &BrokerConfig) -> Option<UserSettings> {
     })
 }
 
-/// A filter server's access control settings. It reads with its broker's account, so it must check consumers by the
-/// same rules.
+/// A filter server's access control settings. It pulls messages for consumers using the broker's credentials, so it
+/// must itself enforce the broker's rules on those consumers.
 pub(crate) fn filter_server_settings(broker: &BrokerConfig) -> Settings {
     let mut settings = account_settings(broker);
     if broker.users.authentication_enabled {
@@ -110,6 +117,7 @@ pub(crate) fn filter_server_settings(broker: &BrokerConfig) -> Settings {
     settings
 }
 
+/// The settings that give another server the broker's ACL file and credentials.
 pub(crate) fn account_settings(broker: &BrokerConfig) -> Settings {
     let mut settings = Settings::new();
     if broker.broker.acl_enable {
@@ -132,7 +140,7 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
     let Some((access_key, secret)) = own_account(broker) else {
         return false;
     };
-    let file = AclSettings {
+    let acl_settings = AclSettings {
         default_file: broker.acl_file.clone(),
         folder: None,
         admin_codes: Vec::new(),
@@ -140,6 +148,6 @@ fn signs_as_admin(broker: &BrokerConfig) -> bool {
     };
     let proof = SigningKey::new(&secret).prove(b"");
     // An invalid file is not reported here: the first broker's start fails with that error.
-    AccessControl::read(file, Clock::system())
+    AccessControl::read(acl_settings, Clock::system())
         .is_ok_and(|control| control.is_proved_admin(&access_key, b"", &proof))
 }

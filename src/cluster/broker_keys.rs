@@ -1,5 +1,7 @@
-//! Builds the configuration of each broker in an embedded cluster: the cluster's defaults, then the user's keys, then
-//! the keys that the cluster fixes.
+//! Builds the configuration of each broker in a cluster that runs within one process. From lowest to highest
+//! precedence: the cluster's defaults (`presets`), the user's settings, and the `fixed` ones that the user cannot
+//! override. In `ClusterBuilder`, `brokers` is the number of masters, and `replicas` counts a master together with its
+//! slaves.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -20,14 +22,14 @@ use crate::ports::Ports;
 pub(super) struct BrokerPlan<'a> {
     /// The cluster's data folder.
     pub(super) folder: &'a Path,
-    /// Masters come first, then the first slave of each, and so on.
+    /// The broker's position in the cluster: masters come first, then the first slave of each, and so on.
     pub(super) index: usize,
     pub(super) name_servers: String,
     pub(super) metrics_port: u16,
 }
 
 impl<'a> BrokerPlan<'a> {
-    /// The first broker, before the name servers have ports.
+    /// The plan for broker 0, without name servers or metrics port. For reading settings before any server has started.
     pub(super) fn first(folder: &'a Path) -> Self {
         Self {
             folder,
@@ -51,6 +53,7 @@ impl ClusterBuilder {
         }
     }
 
+    /// Loads one broker's configuration. `access` says whether loading may read or write files in the broker's store.
     pub(super) fn broker_config(
         &self,
         plan: &BrokerPlan<'_>,
@@ -59,7 +62,7 @@ impl ClusterBuilder {
         let sources = BrokerSources {
             program: Program::Cluster,
             presets: self.presets(plan),
-            user: self.sources.clone(),
+            user: self.config_sources.clone(),
             // The quotient is the `brokerId`: 0 for a master, 1 for its first slave, and so on.
             fixed: match plan.index / self.brokers {
                 0 => Vec::new(),
@@ -102,7 +105,7 @@ impl ClusterBuilder {
                 "archiveLocation",
                 plan.folder.join(ARCHIVE_FOLDER).display(),
             ),
-            setting("mappedFileSizeCommitLog", self.segment_size()),
+            setting("mappedFileSizeCommitLog", self.commit_log_file_size()),
             setting("traceTopicEnable", true),
             setting("metricsPromExporterPort", plan.metrics_port),
             // A development machine's disk may be nearly full. So the cluster ignores the percentage in use, and only

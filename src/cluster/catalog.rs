@@ -1,5 +1,5 @@
-//! Creates the catalog of an embedded cluster (the settings that all brokers share, stored by the name servers), and
-//! records that in the data folder.
+//! Sets up the catalog of an embedded cluster, one whose servers all run in this process. The catalog is the settings
+//! that all brokers share. The name servers store it, and a master that applies it is a *member*.
 
 use std::time::Duration;
 
@@ -16,19 +16,20 @@ use crate::error::ClusterError;
 use crate::name_servers;
 use crate::security::Security;
 
-/// With this file in the data folder, the name servers always start so that they can keep a catalog.
+/// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// Longer than the default of `catalogWaitMillis`, which may also be endless.
+/// Longer than the default of `catalogWaitMillis`, the time for which a starting broker waits for the catalog. A
+/// separate limit is needed because that wait can be configured to be endless.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CatalogMode {
-    /// The start creates no catalog.
+    /// Use an existing catalog, but create none.
     IfPresent,
     /// A new data folder gets a catalog. If that is impossible, the start warns and goes on.
     InNewFolder,
-    /// The start fails without a catalog.
+    /// Create a catalog if there is none, and fail to start if that is impossible.
     Required,
     /// The start fails if the data folder has a catalog.
     Forbidden,
@@ -38,7 +39,7 @@ fn failure(reason: impl Into<String>) -> ClusterError {
     ClusterError::NameServer(Invalid::new("catalog", reason).into())
 }
 
-/// Waits until brokers that have just started serve clients. Without a catalog they do so at once.
+/// Waits until newly started brokers have applied the catalog, and so serve clients. Returns at once without a catalog.
 pub(super) async fn wait_for_catch_up(brokers: impl IntoIterator<Item = &Running>) {
     let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
     for broker in brokers {
@@ -75,14 +76,15 @@ impl ClusterBuilder {
         if !is_required && !is_default {
             return Ok(());
         }
-        let members = name_servers::raft_members(folder);
-        if self.name_servers < members {
+        let earlier_name_servers = name_servers::count_raft_members(folder);
+        if self.name_servers < earlier_name_servers {
             return Err(failure(format!(
-                "{} has had {members} name servers, and a catalog needs them all: start with --name-servers {members}",
+                "{} has had {earlier_name_servers} name servers, and a catalog needs them all: start with --name-servers {earlier_name_servers}",
                 folder.display()
             )));
         }
-        // The first broker name beyond those of this start. If it has a store, an earlier start had more brokers.
+        // Brokers are named in sequence. If the next name after this start's brokers has a store, an earlier start had
+        // more brokers.
         let left_out = broker_name(self.brokers);
         if has_catalog && folder.join(&left_out).exists() {
             tracing::warn!(
@@ -91,6 +93,7 @@ impl ClusterBuilder {
                 folder.display()
             );
         }
+        // The catalog holds passwords, so the name servers need access control if the brokers have it.
         let first_broker = self.broker_config(&BrokerPlan::first(folder), StoreAccess::Read)?;
         self.name_server_setup.users = match security.protect_name_servers(&first_broker.get()) {
             Ok(users) => users,
@@ -125,8 +128,8 @@ impl ClusterBuilder {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // A sole broker set that does not follow the existing catalog (`Outside`) was restored from a backup. No other
-        // set depends on the catalog, so it joins, and the backup's settings win.
+        // If the only master's settings do not come from the existing catalog (`Outside`), it was restored from a
+        // backup. No other broker depends on the catalog, so let it join with its restored settings.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];

@@ -17,7 +17,8 @@ use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
 use crate::name_servers;
 
-/// How long the start of a role waits for registrations. The other roles may be stopped, or be electing a master.
+/// How long the start of a role waits for registrations. The wait is limited, because the roles on the other side may
+/// be stopped, or be electing a master.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a name server may take to release its files after its stop.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,8 +82,9 @@ pub(super) struct RoleCommand {
 }
 
 impl Cluster {
-    /// Stops one role cleanly, as SIGTERM stops its program. The others go on, and the role keeps its files and its address.
-    /// A role that is stopped already stays so. Like the other calls, this one is carried out even if its future is dropped after the first poll.
+    /// Stops one role cleanly, as SIGTERM would stop its program. The other roles keep running, and the role keeps its
+    /// files and its address. Does nothing if the role is already stopped. Like the other calls, this one completes
+    /// even if its future is dropped after the first poll.
     ///
     /// ```no_run
     /// # async fn test(cluster: minimq::Cluster) -> Result<(), minimq::RoleError> {
@@ -101,13 +103,14 @@ impl Cluster {
         self.send_command(Action::Stop, role).await
     }
 
-    /// Starts a stopped role again, and returns when it accepts requests. A role that runs already goes on.
+    /// Starts a stopped role again, and returns when it accepts requests. Does nothing if the role is running.
     ///
     /// * The start of a name server waits until the running brokers have registered there, and that of a filter server until its
     ///   broker knows it. After 3 s it logs a warning and returns.
     /// * A broker starts with the settings of the builder: what `updateBrokerConfig` changed is gone.
-    /// * The others find a broker again by themselves, which takes some seconds. Until then routes lack its filter servers, a
-    ///   master lacks its slaves, and a set that elects its master may have none.
+    /// * The other roles reconnect to a restarted broker by themselves, which takes some seconds. Until then routes
+    ///   lack
+    ///   its filter servers, a master lacks its slaves, and brokers that elect their master may have none.
     ///
     /// # Errors
     /// If the cluster has no such role, or the role does not start.
@@ -133,7 +136,7 @@ impl Cluster {
     }
 }
 
-/// A role by its index in a list of [`Roles`].
+/// A role by its index in [`Roles`], which keeps masters and slaves in one list of brokers.
 #[derive(Clone, Copy)]
 enum RoleIndex {
     NameServer(usize),
@@ -267,7 +270,7 @@ impl ClusterBuilder {
         folder: &Path,
         roles: &mut Roles,
     ) -> Result<(), ClusterError> {
-        let Some((_, metrics)) = roles.name_servers[index].ports_if_stopped() else {
+        let Some((_, metrics_port)) = roles.name_servers[index].ports_if_stopped() else {
             return Ok(());
         };
         let addresses: Vec<_> = roles.name_servers.iter().map(Slot::address).collect();
@@ -276,7 +279,7 @@ impl ClusterBuilder {
             match name_servers::start_one(
                 index,
                 &addresses,
-                metrics,
+                metrics_port,
                 folder,
                 &self.name_server_setup,
             ) {
@@ -361,7 +364,8 @@ impl ClusterBuilder {
         let Some(ports) = roles.filter_servers[index].ports_if_stopped() else {
             return Ok(());
         };
-        // Each broker has `filter_servers` consecutive ones, so the quotient is the broker's index.
+        // The list has `self.filter_servers` filter servers for each broker in turn, so the quotient is the broker's
+        // index.
         let running = self.start_filter_server(index / self.filter_servers, roles, ports)?;
         if tokio::time::timeout(REGISTRATION_TIMEOUT, running.registered())
             .await

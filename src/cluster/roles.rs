@@ -1,4 +1,6 @@
-//! Starts and stops all servers (*roles*) of an embedded cluster: name servers, brokers, filter servers and the proxy.
+//! Starts and stops all servers (*roles*) of a cluster that runs within one process: name servers, brokers, filter
+//! servers and the proxy. Each is kept in a `Slot`, which remembers its addresses while it is stopped. In
+//! `ClusterBuilder`, `brokers` is the number of masters, and `replicas` counts a master together with its slaves.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -33,10 +35,11 @@ pub(super) struct Roles {
     /// The address by which the roles reach each other.
     internal_ip: IpAddr,
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
-    /// Lets the console and `--apply`, which are given the advertised addresses, reach the name servers locally.
+    /// Guards that let clients in this process, such as the web console, reach the name servers even if their
+    /// advertised addresses are not reachable from here.
     name_server_ports: Vec<Arc<LocalServer>>,
     /// Whether the name servers elect the masters.
-    elects: bool,
+    uses_elections: bool,
     /// Masters and slaves.
     pub(super) brokers: Vec<Slot<Running>>,
     /// How the proxy reaches the brokers in this process.
@@ -47,7 +50,7 @@ pub(super) struct Roles {
     filter_settings: Vec<Settings>,
     /// The indexes in `brokers` of the masters when the cluster had started, in the order of their names.
     pub(super) masters: Vec<usize>,
-    /// The same for the slaves: the first of every broker, then the second ones.
+    /// The indexes in `brokers` of the slaves: the first slave of each master, then the second of each, and so on.
     pub(super) slaves: Vec<usize>,
     /// The filter servers, grouped in the order of `brokers`.
     pub(super) filter_servers: Vec<Slot<filter_servers::Running>>,
@@ -84,7 +87,8 @@ impl Roles {
         }
     }
 
-    /// Records which brokers are masters now. `mqadmin electMaster` changes the roles permanently.
+    /// Fills `masters` and `slaves` from the brokers' actual roles. These can differ from the start order, because a
+    /// role set by `mqadmin electMaster` survives restarts.
     fn record_masters(&mut self) {
         let mut all: Vec<_> = self.running_brokers().enumerate().collect();
         all.sort_by_cached_key(|(_, running)| {
@@ -103,9 +107,10 @@ impl Roles {
         (self.masters, self.slaves) = (indexes(true), indexes(false));
     }
 
-    /// Waits until this many masters have this many slaves in sync, so that the first sends are replicated.
+    /// Waits until `masters` masters each have `slaves` slaves in sync, so that the first sends are replicated. Only
+    /// warns on timeout.
     async fn wait_for_slaves(&self, masters: usize, slaves: usize) {
-        let (started, limit) = match self.elects {
+        let (started, limit) = match self.uses_elections {
             true => (Instant::now(), ELECTION_TIMEOUT),
             false => (Instant::now(), SLAVE_CONNECT_TIMEOUT),
         };
@@ -182,7 +187,7 @@ impl Roles {
         // With fixed masters, slaves stop last, so that they copy everything that the masters store.
         let brokers = self.brokers.into_iter().filter_map(Slot::into_running);
         let (mut first, mut last): (Vec<_>, Vec<_>) = brokers.partition(is_master);
-        if self.elects {
+        if self.uses_elections {
             // With elections, slaves stop first, because a remaining slave would be elected master.
             std::mem::swap(&mut first, &mut last);
         }
@@ -220,7 +225,7 @@ impl ClusterBuilder {
             internal_ip: internal_ip(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
             name_server_ports: Vec::new(),
-            elects: self.elects_masters(),
+            uses_elections: self.elects_masters(),
             brokers: Vec::new(),
             local_brokers: LocalBrokers::default(),
             broker_hosts: Vec::new(),
@@ -230,7 +235,7 @@ impl ClusterBuilder {
             filter_servers: Vec::new(),
             proxy: None,
         };
-        // All masters first: they have the same ports as without slaves.
+        // The lowest indexes are the masters, so their ports do not depend on the number of slaves.
         for index in 0..self.brokers * self.replicas {
             if let Err(error) = self.add_broker(folder, index, &mut roles).await {
                 let _ = roles.stop().await;
@@ -261,7 +266,8 @@ impl ClusterBuilder {
         Ok(roles)
     }
 
-    /// Starts the proxy with the keys of the first broker, on `port` if it has had one before.
+    /// Starts the proxy with the configuration of the first broker. `port` is its previous port on a restart, and
+    /// `None` at the first start.
     pub(super) fn start_proxy(
         &self,
         folder: &Path,
@@ -275,10 +281,10 @@ impl ClusterBuilder {
         let config = self
             .broker_config(&plan, StoreAccess::Read)
             .map_err(|error| error.to_string())?;
-        let mut keys = BrokerConfig::clone(&config.get());
-        keys.grpc.port = port.unwrap_or(keys.grpc.port);
+        let mut broker_config = BrokerConfig::clone(&config.get());
+        broker_config.grpc.port = port.unwrap_or(broker_config.grpc.port);
         // Only at its first start may the proxy move to a free port if its own is in use.
-        proxy::start(&keys, &roles.local_brokers, port.is_none())
+        proxy::start(&broker_config, &roles.local_brokers, port.is_none())
     }
 
     /// Starts a broker and the filter servers beside it.
@@ -299,6 +305,7 @@ impl ClusterBuilder {
         roles.brokers.push(Slot::new(running, addresses));
         roles.broker_hosts.push(host);
         for _ in 0..self.filter_servers {
+            // Any free ports, for clients and for metrics.
             let running = self.start_filter_server(index, roles, (0, 0))?;
             let addresses = (running.local_addr(), running.metrics_addr());
             roles.filter_servers.push(Slot::new(running, addresses));
@@ -312,13 +319,13 @@ impl ClusterBuilder {
         folder: &Path,
         index: usize,
         roles: &Roles,
-        (port, metrics): (u16, u16),
+        (port, metrics_port): (u16, u16),
     ) -> Result<Running, ClusterError> {
         let plan = BrokerPlan {
             folder,
             index,
             name_servers: roles.name_servers_at(roles.internal_ip),
-            metrics_port: metrics,
+            metrics_port,
         };
         let config = self.broker_config(&plan, StoreAccess::Write)?;
         for warning in config.warnings() {
@@ -339,9 +346,9 @@ impl ClusterBuilder {
         &self,
         broker: usize,
         roles: &Roles,
-        (port, metrics): (u16, u16),
+        (port, metrics_port): (u16, u16),
     ) -> Result<filter_servers::Running, ClusterError> {
-        let ports = (SocketAddr::new(self.host, port), metrics);
+        let ports = (SocketAddr::new(self.host, port), metrics_port);
         let address = SocketAddr::new(roles.internal_ip, roles.brokers[broker].address().port());
         filter_servers::start(
             ports,

@@ -1,5 +1,8 @@
 //! The basic steps of `minimq demo`: create a topic, send, and inspect the route, consumer lag and statistics. Each
-//! step checks its result and returns a line to print.
+//! step is a method of `Tour`, the running demo; it checks its result and returns a line to print.
+//!
+//! The consumer group `FILTERED_GROUP` reads through filter servers with the filter `EVERY_THIRD`, which keeps the
+//! messages whose `SequenceId` is a multiple of 3 above 10.
 
 use std::time::Duration;
 
@@ -7,25 +10,25 @@ use minimq_client::{Filter, Message};
 use minimq_protocol::body::{FilterStats, TopicConfig};
 
 use super::filters::{EVERY_THIRD, FILTERED_GROUP};
-use super::seen::{reader, sequence_id, start_recording};
+use super::seen::{consumer_from_beginning, sequence_id, start_recording};
 use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text, poll_until};
 
 /// Number of messages sent while the consumer group is offline.
 const EXTRA_MESSAGES: u32 = 20;
 
 impl Tour {
-    pub(super) fn describe_cluster(&self, ready: Duration) -> String {
+    pub(super) fn describe_cluster(&self, startup_time: Duration) -> String {
         let cluster = &self.cluster;
         format!(
             "name server {}, broker {}, filter servers {}: ready in {} ms",
             cluster.name_server(),
             cluster.brokers().join(", "),
             cluster.filter_servers().join(", "),
-            ready.as_millis()
+            startup_time.as_millis()
         )
     }
 
-    pub(super) async fn topic(&self) -> StepResult {
+    pub(super) async fn create_topic(&self) -> StepResult {
         let admin = self.client.admin();
         let config = TopicConfig {
             read_queue_nums: 4,
@@ -62,7 +65,7 @@ impl Tour {
         Ok(())
     }
 
-    pub(super) async fn route(&self) -> StepResult {
+    pub(super) async fn check_route(&self) -> StepResult {
         let admin = self.client.admin();
         let mut expected = self.cluster.filter_servers().to_vec();
         expected.sort();
@@ -97,19 +100,19 @@ impl Tour {
             .sum())
     }
 
-    pub(super) async fn lag(&self) -> StepResult {
+    pub(super) async fn check_lag(&self) -> StepResult {
         self.send_numbered(MESSAGES..MESSAGES + EXTRA_MESSAGES)
             .await?;
-        // The broker counts a message a moment after it was stored.
-        let more = i64::from(EXTRA_MESSAGES);
+        // Poll, because a message appears in the broker's offsets only a moment after it was stored.
+        let expected_lag = i64::from(EXTRA_MESSAGES);
         poll_until("the group lags by what was sent", async || {
             self.lag_of(FILTERED_GROUP)
                 .await
                 .ok()
-                .filter(|lag| *lag == more)
+                .filter(|lag| *lag == expected_lag)
         })
         .await?;
-        let consumer = reader(
+        let consumer = consumer_from_beginning(
             &self.client,
             FILTERED_GROUP,
             TOPIC,
@@ -144,12 +147,12 @@ impl Tour {
         Ok(all)
     }
 
-    pub(super) async fn statistics(&self) -> StepResult {
+    pub(super) async fn check_statistics(&self) -> StepResult {
         let filter_stats = self.filter_stats(FILTERED_GROUP).await?;
-        let sum = |of: fn(&FilterStats) -> i64| filter_stats.iter().map(of).sum::<i64>();
+        let sum = |field: fn(&FilterStats) -> i64| filter_stats.iter().map(field).sum::<i64>();
         let (received, matched) = (sum(|stats| stats.received), sum(|stats| stats.matched));
-        // 36 ids match: 12, 15, … 117. The counts are lower bounds, because long polls still open when the group left
-        // have also filtered some messages.
+        // 36 ids match: 12, 15, … 117. The servers may count more, because long polls that were still open when the
+        // group left have filtered some messages too.
         check(
             received >= i64::from(MESSAGES + EXTRA_MESSAGES)
                 && matched >= 36

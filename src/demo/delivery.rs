@@ -1,19 +1,21 @@
-//! The steps of `minimq demo` on delivery: ordering, deduplication, timers, delay levels and transactions. Each step
-//! checks its result and returns a line to print.
+//! The steps of `minimq demo` (the `Tour`) on delivery: ordering, deduplication, timers, delay levels and transactions.
+//! Each step checks its result and returns a line to print.
+//!
+//! `consumer_from_beginning` builds a consumer that reads a topic from its beginning. `Seen` is a shared list to which a handler adds
+//! what it gets, and on whose length a step can wait.
 
 use std::time::{Duration, Instant};
 
 use minimq_client::{Delivery, Filter, Message, OrderedOutcome, TransactionState};
 use minimq_protocol::body::TopicConfig;
 
-use super::seen::{Seen, body, reader, start_recording};
+use super::seen::{Seen, body, consumer_from_beginning, start_recording};
 use super::{StepResult, Tour, check, error_text};
 
-/// The duration of delay level 1.
-const DELAY: Duration = Duration::from_secs(1);
+const LEVEL_1_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay of the timer message, chosen to match no delay level.
-const TIMER: Duration = Duration::from_millis(250);
+const TIMER_DELAY: Duration = Duration::from_millis(250);
 
 impl Tour {
     pub(super) async fn ordered(&self) -> StepResult {
@@ -34,20 +36,21 @@ impl Tour {
             }
         }
         let seen = Seen::default();
-        let log = seen.clone();
-        let consumer = reader(&self.client, "demo-orders", "DemoOrders", Filter::all())
-            .run_ordered(move |message| {
-                let order = message.keys().next().unwrap_or_default().to_owned();
-                let outcome = if order == "order-2" && message.attempts() == 0 {
-                    OrderedOutcome::SuspendFor(Duration::from_millis(20))
-                } else {
-                    log.add((order, body(&message)));
-                    OrderedOutcome::Done
-                };
-                async move { outcome }
-            })
-            .await
-            .map_err(error_text)?;
+        let seen_by_handler = seen.clone();
+        let consumer =
+            consumer_from_beginning(&self.client, "demo-orders", "DemoOrders", Filter::all())
+                .run_ordered(move |message| {
+                    let order = message.keys().next().unwrap_or_default().to_owned();
+                    let outcome = if order == "order-2" && message.attempts() == 0 {
+                        OrderedOutcome::SuspendFor(Duration::from_millis(20))
+                    } else {
+                        seen_by_handler.add((order, body(&message)));
+                        OrderedOutcome::Done
+                    };
+                    async move { outcome }
+                })
+                .await
+                .map_err(error_text)?;
         seen.wait(6).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
@@ -55,7 +58,7 @@ impl Tour {
         for order in ["order-1", "order-2"] {
             let received: Vec<&str> = all
                 .iter()
-                .filter(|(of, _)| of == order)
+                .filter(|(message_order, _)| message_order == order)
                 .map(|(_, step)| step.as_str())
                 .collect();
             check(received == steps, || {
@@ -113,16 +116,17 @@ impl Tour {
             format!("after the recall these wait: {waiting:?}")
         })?;
         producer
-            .send(timed("remind", TIMER))
+            .send(timed("remind", TIMER_DELAY))
             .await
             .map_err(error_text)?;
-        let consumer = reader(&self.client, "demo-timer", "DemoTimer", Filter::all());
+        let consumer =
+            consumer_from_beginning(&self.client, "demo-timer", "DemoTimer", Filter::all());
         let waited = |message: &Delivery| message.stored_ms() - message.born_ms();
         let (consumer, seen) = start_recording(consumer, waited).await?;
         seen.wait(1).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
-        let (after, expected) = (seen.all()[0], TIMER.as_millis() as i64);
+        let (after, expected) = (seen.all()[0], TIMER_DELAY.as_millis() as i64);
         check(after >= expected, || {
             format!("a timer of {expected} ms took {after} ms")
         })?;
@@ -137,7 +141,8 @@ impl Tour {
         let first = producer.send(Message::new("DemoDelay", "first")).await;
         first.map_err(error_text)?;
         let started = Instant::now();
-        let consumer = reader(&self.client, "demo-delay", "DemoDelay", Filter::all());
+        let consumer =
+            consumer_from_beginning(&self.client, "demo-delay", "DemoDelay", Filter::all());
         let arrival = move |message: &Delivery| (started.elapsed(), body(message));
         let (consumer, seen) = start_recording(consumer, arrival).await?;
         seen.wait(1).await?;
@@ -159,8 +164,8 @@ impl Tour {
         let after = all
             .last()
             .map_or(Duration::ZERO, |(at, _)| at.saturating_sub(sent));
-        // The broker's clock has whole milliseconds.
-        check(after + Duration::from_millis(10) >= DELAY, || {
+        // Allow a small tolerance, since the broker rounds times to milliseconds.
+        check(after + Duration::from_millis(10) >= LEVEL_1_DELAY, || {
             format!("a delay of 1 s took {} ms", after.as_millis())
         })?;
         Ok(format!(
@@ -171,35 +176,37 @@ impl Tour {
 
     pub(super) async fn transaction(&self) -> StepResult {
         let checked = Seen::default();
-        let log = checked.clone();
+        let checked_so_far = checked.clone();
         let producer = self
             .client
             .producer("demo-transactions-producer")
             .transaction_checker(move |message| {
-                // Commit only the open transaction, and only once. On a slow disk the broker also checks the others, or
-                // checks twice, and every commit is delivered.
-                let what = body(&message);
-                let state = match what == "left open" && !log.all().contains(&what) {
+                // Answer `Commit` only for the open transaction, and only the first time. On a slow disk the broker may
+                // also check the other two, or check this one twice, and each extra commit could deliver an extra
+                // message.
+                let label = body(&message);
+                let state = match label == "left open" && !checked_so_far.all().contains(&label) {
                     true => TransactionState::Commit,
                     false => TransactionState::Unknown,
                 };
-                log.add(what);
+                checked_so_far.add(label);
                 async move { state }
             })
             .build()
             .await
             .map_err(error_text)?;
         let topic = "DemoTransactions";
-        for (what, state) in [
+        for (label, state) in [
             ("committed", TransactionState::Commit),
             ("rolled back", TransactionState::Rollback),
             ("left open", TransactionState::Unknown),
         ] {
-            let transaction = producer.begin(Message::new(topic, what)).await;
+            let transaction = producer.begin(Message::new(topic, label)).await;
             let transaction = transaction.map_err(error_text)?;
             transaction.end(state).await.map_err(error_text)?;
         }
-        let consumer = reader(&self.client, "demo-transactions", topic, Filter::all());
+        let consumer =
+            consumer_from_beginning(&self.client, "demo-transactions", topic, Filter::all());
         let (consumer, seen) = start_recording(consumer, body).await?;
         seen.wait(2).await?;
         consumer.shutdown().await;

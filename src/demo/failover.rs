@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message, SendStatus};
 
-use super::seen::{body, reader, start_recording};
+use super::seen::{body, consumer_from_beginning, start_recording};
 use super::{check, error_text};
 use crate::name_servers;
 use crate::ports::Ports;
@@ -58,7 +58,7 @@ impl Broker {
         }
         let mut process = command.spawn().map_err(error_text)?;
         let mut lines = process.stdout.take().map(|out| BufReader::new(out).lines());
-        // "The broker[broker-a, 127.0.0.1:1234] boot success. …"
+        // Read the broker's address from its startup line: "The broker[broker-a, 127.0.0.1:1234] boot success. …"
         let address = lines.as_mut().and_then(|lines| {
             lines.map_while(Result::ok).find_map(|line| {
                 let (_, rest) = line.split_once("The broker[broker-a, ")?;
@@ -90,7 +90,7 @@ impl Drop for Broker {
 struct Sent {
     acknowledged: BTreeSet<String>,
     failed: usize,
-    next: usize,
+    next_number: usize,
 }
 
 /// Runs the demonstration. Returns whether no acknowledged message is missing.
@@ -118,12 +118,12 @@ pub(crate) async fn run() -> Result<bool, String> {
         .await
         .map_err(error_text)?;
     let mut sent = Sent::default();
-    // Sends until `enough` time has passed since the first acknowledgement. Returns how long that acknowledgement took.
-    let send = async |sent: &mut Sent, enough: Duration| {
+    // Sends until `duration` has passed since the first acknowledgement. Returns how long that acknowledgement took.
+    let send = async |sent: &mut Sent, duration: Duration| {
         let (started, mut first_ack) = (Instant::now(), None);
-        while first_ack.is_none_or(|since: Instant| since.elapsed() < enough) {
-            let body = sent.next.to_string();
-            sent.next += 1;
+        while first_ack.is_none_or(|since: Instant| since.elapsed() < duration) {
+            let body = sent.next_number.to_string();
+            sent.next_number += 1;
             match producer.send(Message::new(TOPIC, body.clone())).await {
                 Ok(receipt) if receipt.status == SendStatus::Stored => {
                     first_ack.get_or_insert_with(Instant::now);
@@ -141,8 +141,8 @@ pub(crate) async fn run() -> Result<bool, String> {
         Ok(first_ack.map_or(Duration::ZERO, |since| since - started))
     };
     send(&mut sent, SEND_DURATION).await?;
-    let master = client.admin().cluster_info().await.map_err(error_text)?;
-    let master = master
+    let cluster_info = client.admin().cluster_info().await.map_err(error_text)?;
+    let master = cluster_info
         .broker_addr_table
         .get("broker-a")
         .and_then(|broker| broker.broker_addrs.get(&0));
@@ -153,15 +153,16 @@ pub(crate) async fn run() -> Result<bool, String> {
         "{} messages were acknowledged. The master at {master} is killed now.",
         sent.acknowledged.len()
     );
-    let before = sent.failed;
+    let failed_before = sent.failed;
     let outage = send(&mut sent, SEND_DURATION).await?;
     println!(
         "Another broker is master: the application could not send for {:.1} s, and had {} errors.",
         outage.as_secs_f64(),
-        sent.failed - before
+        sent.failed - failed_before
     );
 
-    let consumer = reader(&client, "demo-failover", TOPIC, Filter::all());
+    // Consume the topic and collect the bodies, until every acknowledged one has arrived.
+    let consumer = consumer_from_beginning(&client, "demo-failover", TOPIC, Filter::all());
     let (consumer, seen) = start_recording(consumer, body).await?;
     let started = Instant::now();
     let missing = loop {

@@ -1,10 +1,14 @@
 //! The steps of `minimq demo` on message filters: WebAssembly filters at the filter servers (uploaded by a consumer, or
 //! deployed by an administrator), and SQL filters at the broker.
+//!
+//! An earlier step has sent `MESSAGES` messages to `TOPIC`, each with the properties `SequenceId` (0, 1, 2, …) and
+//! `price` (twice that number). Each step here consumes them through a filter, checks which ones arrive, and returns a
+//! line for the user.
 
 use minimq_client::{Client, Filter};
 use minimq_protocol::body::FilterAttachment;
 
-use super::seen::{Seen, reader, sequence_id, start_recording};
+use super::seen::{Seen, consumer_from_beginning, sequence_id, start_recording};
 use super::{MESSAGES, StepResult, TOPIC, Tour, check, error_text};
 
 /// The module of `filtersrv/examples` that keeps every third `SequenceId` above ten.
@@ -16,7 +20,7 @@ const LIMIT: &str = include_str!("limit.wat");
 /// The consumer group that uses `EVERY_THIRD`.
 pub(super) const FILTERED_GROUP: &str = "demo-every-third";
 
-fn every_third() -> Vec<i64> {
+fn every_third_ids() -> Vec<i64> {
     (12..i64::from(MESSAGES)).step_by(3).collect()
 }
 
@@ -32,14 +36,14 @@ fn check_received(seen: &Seen<i64>, expected: &[i64]) -> Result<(), String> {
 
 impl Tour {
     pub(super) async fn wasm_filter(&self) -> StepResult {
-        let consumer = reader(
+        let consumer = consumer_from_beginning(
             &self.client,
             FILTERED_GROUP,
             TOPIC,
             Filter::wasm(EVERY_THIRD),
         );
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
-        let expected = every_third();
+        let expected = every_third_ids();
         seen.wait(expected.len()).await?;
         self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
         consumer.shutdown().await;
@@ -53,7 +57,7 @@ impl Tour {
 
     pub(super) async fn two_filters(&self) -> StepResult {
         let affordable: Vec<i64> = (0..=50).collect();
-        let members = [(EVERY_THIRD, every_third()), (AFFORDABLE, affordable)];
+        let members = [(EVERY_THIRD, every_third_ids()), (AFFORDABLE, affordable)];
         let mut running = Vec::new();
         for (n, (module, expected)) in members.into_iter().enumerate() {
             // Broadcasting consumers in one process each need their own offset folder.
@@ -64,7 +68,8 @@ impl Tour {
                 .await
                 .map_err(error_text)?;
             let filter = Filter::wasm(module);
-            let consumer = reader(&client, "demo-members", TOPIC, filter).broadcast(true);
+            let consumer =
+                consumer_from_beginning(&client, "demo-members", TOPIC, filter).broadcast(true);
             let (consumer, seen) = start_recording(consumer, sequence_id).await?;
             running.push((client, consumer, seen, expected));
         }
@@ -93,7 +98,7 @@ impl Tour {
         let mut attachment = FilterAttachment::new("affordable", group, TOPIC);
         attachment.parameters.insert("limit".into(), "20".into());
         let attached = admin.attach_filter(&attachment).await.map_err(error_text)?;
-        let consumer = reader(&self.client, group, TOPIC, Filter::all());
+        let consumer = consumer_from_beginning(&self.client, group, TOPIC, Filter::all());
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         let expected = Vec::from_iter(0..=10);
         seen.wait(expected.len()).await?;
@@ -109,7 +114,7 @@ impl Tour {
 
     pub(super) async fn sql_filter(&self) -> StepResult {
         let filter = Filter::sql("SequenceId BETWEEN 40 AND 44");
-        let consumer = reader(&self.client, "demo-sql", TOPIC, filter);
+        let consumer = consumer_from_beginning(&self.client, "demo-sql", TOPIC, filter);
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         seen.wait(5).await?;
         consumer.shutdown().await;

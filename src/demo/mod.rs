@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 
 /// The topic of most steps.
 const TOPIC: &str = "Demo";
-/// Number of messages in `TOPIC` before the step about lag.
+/// The number of messages that the `send` step puts into `TOPIC`.
 const MESSAGES: u32 = 100;
 /// Limit for each wait in a step.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         .start()
         .await
         .map_err(error_text)?;
-    let ready = started.elapsed();
+    let startup_time = started.elapsed();
     let client = Client::connect(cluster.name_server())
         .await
         .map_err(error_text)?;
@@ -86,12 +86,12 @@ pub(crate) async fn run() -> Result<bool, String> {
     let mut report = Report::default();
     report.print(
         "cluster",
-        &Ok(tour.describe_cluster(ready)),
+        &Ok(tour.describe_cluster(startup_time)),
         "minimq --filter-servers 2",
     );
     report.print(
         "topic",
-        &tour.topic().await,
+        &tour.create_topic().await,
         "mqadmin topic create Demo --queues 4",
     );
     report.print(
@@ -99,7 +99,11 @@ pub(crate) async fn run() -> Result<bool, String> {
         &tour.send().await,
         r#"producer.send(Message::new("Demo", "hello").property("SequenceId", "12")).await?"#,
     );
-    report.print("route", &tour.route().await, "mqadmin topic describe Demo");
+    report.print(
+        "route",
+        &tour.check_route().await,
+        "mqadmin topic describe Demo",
+    );
     report.print(
         "WASM filter",
         &tour.wasm_filter().await,
@@ -147,12 +151,12 @@ pub(crate) async fn run() -> Result<bool, String> {
     );
     report.print(
         "lag",
-        &tour.lag().await,
+        &tour.check_lag().await,
         "mqadmin group describe demo-every-third",
     );
     report.print(
         "statistics",
-        &tour.statistics().await,
+        &tour.check_statistics().await,
         "mqadmin topic describe Demo",
     );
     tour.client.shutdown().await;

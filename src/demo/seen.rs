@@ -54,7 +54,7 @@ impl<T: Clone + Ord> Seen<T> {
 }
 
 /// A consumer that reads a topic from its beginning.
-pub(super) fn reader(
+pub(super) fn consumer_from_beginning(
     client: &Client,
     group: &str,
     topic: &str,
@@ -70,9 +70,9 @@ pub(super) async fn start_recording<T: Clone + Ord + Send + 'static>(
     extract: impl Fn(&Delivery) -> T + Send + Sync + 'static,
 ) -> Result<(PushConsumer, Seen<T>), String> {
     let seen = Seen::default();
-    let log = seen.clone();
+    let seen_in_handler = seen.clone();
     let consumer = consumer.run(move |message| {
-        log.add(extract(&message));
+        seen_in_handler.add(extract(&message));
         async {}
     });
     Ok((consumer.await.map_err(error_text)?, seen))
@@ -82,7 +82,7 @@ pub(super) fn body(message: &Delivery) -> String {
     String::from_utf8_lossy(message.body()).into_owned()
 }
 
-/// The property by which the tour numbers its messages; −1 without one.
+/// The message's `SequenceId` property, with which the demo numbers its messages, or -1 if it is missing.
 pub(super) fn sequence_id(message: &Delivery) -> i64 {
     message
         .property("SequenceId")

@@ -1,5 +1,8 @@
 //! Writes the files that `minimq node` derives from the cluster's key file: the node's TLS certificate, the trusted
 //! CAs, and the accounts with which servers sign requests. Also renews the certificate.
+//!
+//! A `Generation` of the key is one CA with a server secret. One generation is active; during a key rotation a second
+//! one is accepted too.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +15,8 @@ use super::files::{Readers, replace_file};
 use super::key::{Generation, KeyError};
 use super::settings::Settings;
 
-/// gRPC checks the host name, and cannot check a list of them. So all nodes share a name that an operator can put into DNS.
+/// A host name in every node's certificate. A gRPC client verifies a single host name even if it has several endpoints,
+/// so all nodes share one that an operator can put into DNS.
 const COMMON_HOST: &str = "minimq";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A certificate is backdated by this time, which is the tolerated clock skew, and is renewed at this age.
@@ -20,10 +24,10 @@ const MARGIN: Duration = DAY;
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// This node's certificate. Without a key there is none.
+/// Issues and renews this node's certificate. Does nothing if the cluster has no key file.
 pub(super) struct Certificate<'s> {
     settings: &'s Settings<'s>,
-    issued: SystemTime,
+    issued_at: SystemTime,
 }
 
 impl<'s> Certificate<'s> {
@@ -31,7 +35,7 @@ impl<'s> Certificate<'s> {
     pub(super) fn install(settings: &'s Settings<'s>) -> Result<Self, KeyError> {
         let mut certificate = Self {
             settings,
-            issued: SystemTime::now(),
+            issued_at: SystemTime::now(),
         };
         let Some(key) = &settings.key else {
             return Ok(certificate);
@@ -42,16 +46,16 @@ impl<'s> Certificate<'s> {
         }
         let folder = &settings.folder;
         replace_file(
-            &folder.users().join(SERVER_ACCOUNTS_FILE),
+            &folder.users_folder().join(SERVER_ACCOUNTS_FILE),
             &accounts,
             Readers::Owner,
         )?;
-        replace_file(&folder.authorities(), &key.authorities(), Readers::All)?;
-        match certificate.issue(&key.active, certificate.issued) {
-            // Start with the previous certificate, and renew it as soon as possible: the node has to run to free disk
-            // space.
+        replace_file(&folder.ca_certificates(), &key.authorities(), Readers::All)?;
+        match certificate.issue(&key.active, certificate.issued_at) {
+            // The disk is full, and the node has to run to free space. So start with the previous certificate, and
+            // backdate `issued_at`, so that `keep_valid` renews it as soon as it can.
             Err(KeyError::Write(error)) if error.lacks_space() && folder.certificate().exists() => {
-                certificate.issued = UNIX_EPOCH;
+                certificate.issued_at = UNIX_EPOCH;
             }
             issued => issued?,
         }
@@ -112,14 +116,14 @@ impl<'s> Certificate<'s> {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let now = SystemTime::now();
             let age = now
-                .duration_since(self.issued)
+                .duration_since(self.issued_at)
                 .unwrap_or_else(|ahead| ahead.duration());
             if age < MARGIN {
                 continue;
             }
             let renewal = self.issue(&key.active, now);
             match &renewal {
-                Ok(()) => self.issued = now,
+                Ok(()) => self.issued_at = now,
                 // Log only the first failure. Each server's health check reports an expired certificate.
                 Err(error) if !has_failed => {
                     tracing::error!("this node's certificate cannot be renewed: {error}")

@@ -1,5 +1,6 @@
 //! Adjusts how many replicas must store a message before it is acknowledged (`minInSyncReplicas`, here *copies*) after
-//! the `--peers` of `minimq node` have changed. The target is a majority of that list.
+//! the `--peers` option of `minimq node` has changed. That option lists the machines of the broker set (a master and
+//! its slaves), and the target is a majority of them. The current number is persisted in the node's data folder.
 //!
 //! The number rises when enough brokers are in sync. It falls only after an administrator has removed the brokers that
 //! the list leaves out, because a shorter list alone may be a mistake.
@@ -20,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CopiesAdjuster<'s> {
     settings: &'s Settings<'s>,
-    /// Exists only while the set shrinks.
+    /// A client for querying the name servers. It exists only while the number is waiting to be lowered.
     client: Option<Client>,
 }
 
@@ -35,7 +36,7 @@ impl<'s> CopiesAdjuster<'s> {
     /// Changes the number of copies if that is due. An error needs an operator's attention. Cancel safe.
     pub(super) async fn adjust(
         &mut self,
-        roles: &Roles<'_>,
+        servers: &Roles<'_>,
         member: &Membership,
     ) -> Result<(), Problem> {
         let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
@@ -43,25 +44,26 @@ impl<'s> CopiesAdjuster<'s> {
         // slave, and the unlisted brokers are removed).
         match folder.copies().cmp(&majority) {
             Ordering::Less if member.in_sync_count >= majority => {}
-            Ordering::Greater if member.has_role => self.check_removals().await?,
+            Ordering::Greater if member.has_role => self.require_unlisted_members_removed().await?,
             _ => return Ok(()),
         }
         self.client = None;
         folder
             .set_copies(majority)
             .map_err(|why| Problem::new(Impact::NotReady, ProblemKind::Disk, why))?;
-        roles.apply_copies();
+        // Pass the new number on to the running broker.
+        servers.apply_min_in_sync_replicas();
         Ok(())
     }
 
     /// Fails unless the name servers confirm that the broker set has no members beyond `--peers`. A `brokerId` is an
     /// index in that list.
-    async fn check_removals(&mut self) -> Result<(), Problem> {
+    async fn require_unlisted_members_removed(&mut self) -> Result<(), Problem> {
         let (set, copies) = (&self.settings.topology.set, self.settings.folder.copies());
         let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;
-        let listed = self.settings.topology.peers.len() as i64;
+        let peer_count = self.settings.topology.peers.len() as i64;
         let cause = match members.ok().flatten() {
-            Some(ids) => match ids.into_iter().filter(|id| *id >= listed).min() {
+            Some(ids) => match ids.into_iter().filter(|id| *id >= peer_count).min() {
                 None => return Ok(()),
                 Some(id) => format!(
                     "--peers leaves out its member {id}. To shrink the set, stop that node and run \

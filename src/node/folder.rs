@@ -1,5 +1,6 @@
-//! The data folder of `minimq node`. It has the same layout as that of a plain `minimq`, which can therefore be turned
-//! into a cluster's first node. `node.properties` records which node owns the folder.
+//! The data folder of `minimq node`, which runs one machine's servers of a replicated cluster. The folder has the same
+//! layout as that of the single-process `minimq`, which can therefore be turned into a cluster's first node.
+//! `node.properties` records which node owns the folder.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -36,10 +37,11 @@ pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
 /// The content of `node.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeRecord {
+    /// The `brokerName` of the node's broker set (a master and its slaves).
     set: String,
     /// The node's index in `--peers`.
     slot: usize,
-    /// `minInSyncReplicas`. See [`super::copies`].
+    /// `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
     copies: usize,
 }
 
@@ -167,20 +169,20 @@ impl NodeFolder {
                 archive.display()
             ));
         }
-        for needed in [folder.users(), folder.tls()] {
+        for needed in [folder.users_folder(), folder.tls_folder()] {
             create_private_folder(&needed)
                 .map_err(|error| format!("cannot create {}: {error}", needed.display()))?;
         }
         if is_new {
             record.write(&folder.path)?;
         }
-        // At the first start with a cluster key, create an empty user file: the first user is added only later, and a
-        // broker that has been part of its set treats a missing file as lost users. If the revision file exists, users
-        // have been replicated before, so the loss must not be hidden.
-        let users = folder.users().join(USERS_FILE);
+        // With `--key`, access control is on, but the first user is added only after the broker has started. A broker
+        // that has been part of its set takes a missing users file for lost users, so create an empty one. Do not do so
+        // if the revision file shows that users were replicated here before: then they really are lost.
+        let users = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()
-            && !folder.users().join(USERS_REVISION_FILE).exists()
+            && !folder.users_folder().join(USERS_REVISION_FILE).exists()
         {
             replace_file(&users, "{ \"users\": [] }\n", Readers::Owner)
                 .map_err(|error| error.to_string())?;
@@ -198,24 +200,24 @@ impl NodeFolder {
     }
 
     /// The folder of `users.json`.
-    pub(super) fn users(&self) -> PathBuf {
+    pub(super) fn users_folder(&self) -> PathBuf {
         self.store().join("config")
     }
 
-    fn tls(&self) -> PathBuf {
+    fn tls_folder(&self) -> PathBuf {
         self.path.join("tls")
     }
 
     /// This node's certificate with its private key.
     pub(super) fn certificate(&self) -> PathBuf {
-        self.tls().join("node.pem")
+        self.tls_folder().join("node.pem")
     }
 
-    pub(super) fn authorities(&self) -> PathBuf {
-        self.tls().join("ca.pem")
+    pub(super) fn ca_certificates(&self) -> PathBuf {
+        self.tls_folder().join("ca.pem")
     }
 
-    /// The archive of `minimq`, if it has put anything there.
+    /// The folder in which the single-process `minimq` has archived old messages, if it has any files.
     pub(super) fn local_archive(&self) -> Option<PathBuf> {
         Some(self.path.join(ARCHIVE_FOLDER)).filter(|archive| has_files(archive))
     }
@@ -246,7 +248,9 @@ fn first_record(folder: &Path, topology: &NodeTopology) -> Result<NodeRecord, St
         .flatten()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     let stores: Vec<String> = names.filter(is_store).collect();
-    if stores.iter().any(|store| *store != topology.set) || name_servers::raft_members(folder) > 1 {
+    if stores.iter().any(|store| *store != topology.set)
+        || name_servers::count_raft_members(folder) > 1
+    {
         return Err(format!(
             "{} has the files of other servers than one member of {}. Only the folder of a plain `minimq` can become a node: start with an empty \
              folder, and restore a backup into it",

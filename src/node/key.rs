@@ -1,7 +1,8 @@
-//! Creates, reads and rotates the key file that all nodes of a cluster share (`minimq node key`). It holds a
-//! certificate authority (CA), the secret with which servers sign requests, and the first administrator's password.
+//! Creates, reads and rotates the key file that all nodes (machines running `minimq node`) of a cluster share. It holds
+//! a certificate authority (CA), the secret with which servers sign requests, and the first administrator's password.
 //!
-//! The file is in the format of properties. During a rotation it has two generations of CA and secret: servers accept both, and use one.
+//! The file is in Java's properties format. During a rotation it has two *generations* of CA and secret: servers accept
+//! both, and use one.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -74,7 +75,7 @@ impl Generation {
         })
     }
 
-    /// The name under which servers sign with its secret.
+    /// The account name under which servers sign requests with this generation's secret.
     pub(super) fn account(&self) -> String {
         format!("node-{}", self.id)
     }
@@ -139,7 +140,7 @@ fn required(file: &PropertiesFile, name: &str) -> Result<String, String> {
         .ok_or_else(|| format!("it lacks the line `{name}`"))
 }
 
-/// The generation that servers accept without using it.
+/// The state of a rotation, with the additional generation that servers accept but do not use.
 enum Rotation {
     None,
     Next(Generation),
@@ -202,13 +203,13 @@ impl ClusterKey {
                 Rotation::None
             },
         };
-        if required(&file, "checksum")? != checksum(&key.lines()) {
+        if required(&file, "checksum")? != checksum(&key.checksummed_text()) {
             return Err("its checksum does not match".to_owned());
         }
         Ok(key)
     }
 
-    fn lines(&self) -> String {
+    fn checksummed_text(&self) -> String {
         let mut text = String::new();
         append_pair(&mut text, "version", VERSION);
         append_pair(&mut text, "adminPassword", &self.admin_password);
@@ -222,7 +223,7 @@ impl ClusterKey {
     }
 
     fn to_text(&self) -> String {
-        let lines = self.lines();
+        let lines = self.checksummed_text();
         format!("{FILE_HEADER}{lines}checksum={}\n", checksum(&lines))
     }
 
@@ -259,8 +260,9 @@ pub(super) fn admin_file(key: &Path) -> PathBuf {
     key.with_extension("admin.yml")
 }
 
-/// The administrator's password for a new key: the one in `admin_file` if that exists, or else a random one. The file
-/// may hold the only copy of a running cluster's password, and this way stays valid for both clusters.
+/// The administrator's password for a new key: the one in `admin_file` if that exists, or else a random one. An
+/// existing file must not be overwritten, since it may hold the only copy of a running cluster's password. Reusing that
+/// password keeps the file valid for the new cluster too.
 fn first_password(admin_file: &Path) -> Result<String, KeyError> {
     if !admin_file.exists() {
         return Ok(random_hex::<16>()?);
@@ -275,7 +277,7 @@ fn first_password(admin_file: &Path) -> Result<String, KeyError> {
     Ok(password)
 }
 
-/// Makes a key, unless the file has one, and the two files beside it. Returns what to tell the user.
+/// Creates the key file unless it exists, and the CA and administrator files beside it. Returns the text to print.
 pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     let (authorities, admin) = (authorities_file(path), admin_file(path));
     let (key, is_new) = match ClusterKey::read(path) {
@@ -292,7 +294,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
         Err(error) => return Err(error),
     };
     replace_file(&authorities, &key.authorities(), Readers::All)?;
-    let password = if admin.exists() {
+    let admin_file_status = if admin.exists() {
         "stays as it is, with your password"
     } else {
         let account = format!(
@@ -302,16 +304,16 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
         replace_file(&admin, &account, Readers::Owner)?;
         "has the first password"
     };
-    let state = if is_new {
+    let key_file_status = if is_new {
         "is the new key"
     } else {
         "exists already, and stays as it is"
     };
     let (path, authorities, admin) = (path.display(), authorities.display(), admin.display());
     Ok(format!(
-        "{path} {state}. Copy it to each machine of the cluster, and to no client.\n\
+        "{path} {key_file_status}. Copy it to each machine of the cluster, and to no client.\n\
          {authorities} is the certificate of its CA. Give it to mqadmin and to applications.\n\
-         {admin} {password} of the user {ADMIN}. Give it to mqadmin. A cluster that has users already keeps their passwords.\n\
+         {admin} {admin_file_status} of the user {ADMIN}. Give it to mqadmin. A cluster that has users already keeps their passwords.\n\
          Then run this on each machine, with the names of yours:\n  minimq node --peers mq1,mq2,mq3 --key {path}"
     ))
 }
@@ -331,13 +333,13 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
             next,
         })
     };
-    let (active, rotation, afterwards) = match (step, rotation) {
+    let (active, rotation, next_step_hint) = match (step, rotation) {
         (RotationStep::Accept, Rotation::None) => {
-            let afterwards = format!(
+            let next_step_hint = format!(
                 "Give {} to all clients, because it has both CAs now. Then go on with `--rotate use`.",
                 authorities.display()
             );
-            (active, Rotation::Next(Generation::new()?), afterwards)
+            (active, Rotation::Next(Generation::new()?), next_step_hint)
         }
         (RotationStep::Use, Rotation::Next(next)) => (
             next,
@@ -345,11 +347,11 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
             "Then go on with `--rotate drop`.".to_owned(),
         ),
         (RotationStep::Drop, Rotation::Previous(_)) => {
-            let afterwards = format!(
+            let next_step_hint = format!(
                 "The old key is void then. Give {} to all clients, so that they stop trusting it.",
                 authorities.display()
             );
-            (active, Rotation::None, afterwards)
+            (active, Rotation::None, next_step_hint)
         }
         (_, Rotation::None) => return wrong_step("accept"),
         (_, Rotation::Next(_)) => return wrong_step("use"),
@@ -362,7 +364,7 @@ pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError
     };
     replace_file(path, &key.to_text(), Readers::Owner)?;
     replace_file(&authorities, &key.authorities(), Readers::All)?;
-    Ok(format!("{RESTART}\n{afterwards}"))
+    Ok(format!("{RESTART}\n{next_step_hint}"))
 }
 
 #[cfg(test)]

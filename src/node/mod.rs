@@ -9,11 +9,11 @@
 //! | `folder`, `files` | the data folder, and atomic writes to it |
 //! | `settings` | the configuration of the roles |
 //! | `roles` | starts, restarts and stops the roles |
-//! | `setup` | creates the catalog of settings and the first user; runs `--apply` |
+//! | `setup` | creates the cluster-wide settings and the first user; runs `--apply` |
 //! | `copies` | adjusts `minInSyncReplicas` when machines are added or removed |
 //! | `readiness`, `slow_start` | whether the node is ready |
 //! | `peer_checks` | diagnoses mismatches with the other nodes |
-//! | `welcome` | what it prints when it is ready |
+//! | `welcome` | what the node prints when it is ready |
 
 mod certificate;
 mod copies;
@@ -84,7 +84,7 @@ async fn serve(options: &Options) -> Result<(), String> {
         _ = shutdown.requested() => return Ok(()),
     };
     roles::check_ports(options, &topology)?;
-    let starting = slow_start::SlowStartGuard::watch(&options.data);
+    let slow_start_guard = slow_start::SlowStartGuard::watch(&options.data);
     let folder = NodeFolder::open(options, &topology)?;
     let settings = Settings {
         options,
@@ -93,7 +93,7 @@ async fn serve(options: &Options) -> Result<(), String> {
         key,
     };
 
-    let config = settings.broker()?;
+    let config = settings.load_broker_config()?;
     let _logging =
         logging::init(&config.get().logging, "minimq").map_err(|error| error.to_string())?;
     program::warn_and_raise_limits(&config);
@@ -101,7 +101,7 @@ async fn serve(options: &Options) -> Result<(), String> {
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let peer_checker = PeerChecker::new(&settings)?;
     let mut roles = Roles::start(&settings, config).await?;
-    drop(starting);
+    drop(slow_start_guard);
     welcome::announce_start(&settings);
     let mut readiness = ReadinessMonitor::new(&settings, started);
     let served = tokio::select! {

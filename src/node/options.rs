@@ -1,4 +1,9 @@
-//! The command line of `minimq node`.
+//! The command line of `minimq node`, and its validation. A node is one process that runs a machine's servers
+//! ("roles"): name server, broker, filter server and proxy. The brokers of `--peers` form a broker set (a master and
+//! its slaves).
+//!
+//! "The cluster's key" is the shared secret file from which certificates and credentials are derived, whereas a "broker
+//! key" is a configuration property. "Classic clients" use RocketMQ's remoting protocol instead of gRPC.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -160,8 +165,8 @@ impl Options {
     }
 }
 
-/// If the node derives this broker key itself, returns advice on what to use instead. Its other servers or its peers
-/// rely on the derived value.
+/// If the node computes this broker property itself, returns advice on what to use instead of `--set`. Such a property
+/// cannot be overridden, because the node's other servers or its peers rely on the computed value.
 pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     Some(match key {
         "namesrvAddr" | "brokerId" | "enableControllerMode" | "haMasterAddress" => {
@@ -192,9 +197,9 @@ pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
     })
 }
 
-/// Refuses environment variables that ask for security. A node ignores them, and with `--insecure` must not appear to
-/// be protected.
-fn refuse_security_variables(set: &[String]) -> Result<(), String> {
+/// Fails if an environment variable enables a security feature and no `--set` option does the same. A node ignores
+/// these variables, so with `--insecure` the operator would wrongly believe it to be protected.
+fn refuse_security_variables(set_options: &[String]) -> Result<(), String> {
     for (key, secure_value) in [
         ("aclEnable", "true"),
         ("authenticationEnabled", "true"),
@@ -205,9 +210,9 @@ fn refuse_security_variables(set: &[String]) -> Result<(), String> {
     ] {
         let name = minimq_common::config::environment_name(key);
         let pair = format!("{key}={secure_value}");
-        let is_asked =
+        let is_set_in_environment =
             std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(secure_value));
-        if is_asked && !set.contains(&pair) {
+        if is_set_in_environment && !set_options.contains(&pair) {
             return Err(format!(
                 "{name} has no effect on this program: add --set {pair}"
             ));

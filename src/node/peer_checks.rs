@@ -1,5 +1,8 @@
-//! Diagnostics of `minimq node`: polls the other nodes' name servers, and prints a message if one is unreachable or has
-//! a different key, peer list or clock.
+//! Diagnostics of `minimq node`, the command that runs one machine (node) of a cluster. Polls the other nodes' name
+//! servers, and prints a message if one is unreachable or has a different cluster key, peer list or clock.
+//!
+//! The cluster key (`--key`) is a file shared by all nodes. It holds the certificate authority of their TLS
+//! certificates, so a different key shows as an invalid certificate.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,12 +27,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PeerProblem {
     Unreachable,
-    OtherKey,
+    DifferentKey,
     /// The peer closes plain connections, as a node with a cluster key does.
-    HasKey,
+    OnlyPeerHasKey,
     /// The peer's certificate is expired or not yet valid by this machine's clock.
     CertificateOutOfDate,
-    OtherList(Vec<String>),
+    DifferentPeerList(Vec<String>),
     ClockAhead,
     ClockBehind,
     Refuses(String),
@@ -61,33 +64,34 @@ impl<'s> PeerChecker<'s> {
             .iter()
             .enumerate()
             .filter(|(_, peer)| *peer != topology.local_peer());
-        join_all(others.map(|(slot, peer)| self.watch_peer(slot, peer))).await;
+        join_all(others.map(|(peer_index, peer)| self.watch_peer(peer_index, peer))).await;
         std::future::pending().await
     }
 
-    /// Prints a problem once it has been seen twice in a row, since a node that starts or stops may close a connection.
-    async fn watch_peer(&self, slot: usize, peer: &Peer) {
-        let (mut last, mut printed) = (None, None);
+    /// Prints the peer's problems and its recovery. A problem must be seen twice in a row, because a single failure may
+    /// only mean that the peer is starting or stopping.
+    async fn watch_peer(&self, peer_index: usize, peer: &Peer) {
+        let (mut previous, mut printed) = (None, None);
         loop {
-            let found = self.check_peer(slot, peer).await.err();
-            if found != printed && (found == last || found.is_none()) {
-                match &found {
+            let current = self.check_peer(peer_index, peer).await.err();
+            if current != printed && (current == previous || current.is_none()) {
+                match &current {
                     Some(problem) => ready::announce(self.describe(peer, problem)),
                     None => ready::announce(format_args!("{} answers", peer.name())),
                 }
-                printed.clone_from(&found);
+                printed.clone_from(&current);
             }
-            last = found;
+            previous = current;
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn check_peer(&self, slot: usize, peer: &Peer) -> Result<(), PeerProblem> {
+    async fn check_peer(&self, peer_index: usize, peer: &Peer) -> Result<(), PeerProblem> {
         let asked_ms = Clock::system().now_ms();
-        let greeting = match greet(&self.client, &peer.address(), slot as u64).await {
+        let greeting = match greet(&self.client, &peer.address(), peer_index as u64).await {
             Ok(greeting) => greeting,
             Err(GreetingError::Refused(remark)) => return Err(PeerProblem::Refuses(remark)),
-            Err(GreetingError::Call(error)) => return Err(self.cause_of(&error).await),
+            Err(GreetingError::Call(error)) => return Err(self.diagnose_call_error(&error).await),
         };
         if self
             .settings
@@ -97,7 +101,7 @@ impl<'s> PeerChecker<'s> {
             .map(Peer::address)
             .ne(greeting.peers.iter().cloned())
         {
-            return Err(PeerProblem::OtherList(greeting.peers));
+            return Err(PeerProblem::DifferentPeerList(greeting.peers));
         }
         match greeting.time_ms {
             Some(time) if time - Clock::system().now_ms() > MAX_CLOCK_SKEW_S * 1000 => {
@@ -110,7 +114,7 @@ impl<'s> PeerChecker<'s> {
         }
     }
 
-    async fn cause_of(&self, error: &CallError) -> PeerProblem {
+    async fn diagnose_call_error(&self, error: &CallError) -> PeerProblem {
         use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
         match error {
             CallError::Connect { addr, .. } | CallError::BackingOff { addr, .. }
@@ -120,12 +124,12 @@ impl<'s> PeerChecker<'s> {
                     Some(
                         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
                     ) => PeerProblem::CertificateOutOfDate,
-                    Some(_) => PeerProblem::OtherKey,
+                    Some(_) => PeerProblem::DifferentKey,
                     None => PeerProblem::Unreachable,
                 }
             }
             CallError::Send(SendError::Closed { .. }) if self.settings.key.is_none() => {
-                PeerProblem::HasKey
+                PeerProblem::OnlyPeerHasKey
             }
             _ => PeerProblem::Unreachable,
         }
@@ -155,16 +159,18 @@ impl<'s> PeerChecker<'s> {
                 "waiting for {name}, which does not answer on port {}: start its node, or check its name, --port and the firewall",
                 peer.port
             ),
-            PeerProblem::OtherKey => {
+            PeerProblem::DifferentKey => {
                 format!("{name} has another key, or none: give all nodes the same file with --key")
             }
-            PeerProblem::HasKey => format!(
+            PeerProblem::OnlyPeerHasKey => format!(
                 "{name} closes plain connections, as a node with a key does: start this node with the same --key"
             ),
             PeerProblem::CertificateOutOfDate => format!(
                 "the clock of {name} is more than a day apart from this one, so its certificate is refused: {CLOCKS}"
             ),
-            PeerProblem::OtherList(theirs) => {
+            PeerProblem::DifferentPeerList(theirs) => {
+                // The nodes that run the name servers get the list with `--peers`; nodes added later get it with
+                // `--join`.
                 let option = if self.settings.topology.is_in_first_set() {
                     "all nodes the same --peers"
                 } else {

@@ -1,5 +1,8 @@
 //! Parses `--peers` of `minimq node`, the machines of one broker set (a master and its slaves), and finds this
 //! machine's index in the list, its *slot*.
+//!
+//! A *node* is one `minimq node` process. The nodes of a cluster's first set each run a broker and a name server. The
+//! nodes of further sets run only a broker, and name the first set's nodes with `--join`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -15,7 +18,7 @@ use super::options::Options;
 use crate::defaults::broker_name;
 use crate::ports::Ports;
 
-/// Leaves room for the node's other ports, which are up to 19 above the name server's.
+/// The highest port that a peer may have. The node's other ports are derived from it, and are up to 19 higher.
 pub(super) const MAX_PORT: u16 = u16::MAX - 19;
 const DEFAULT_PORT: u16 = 9876;
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,7 +103,7 @@ fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String
     }
 }
 
-/// A node, identified by the address of its name server, even if it runs none.
+/// A node's host and base port. That is the address of its name server, if it runs one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) host: String,
@@ -137,7 +140,7 @@ impl Peer {
     }
 }
 
-/// The names of these nodes, for a sentence.
+/// The names of these nodes, separated by commas, for messages.
 pub(super) fn names<'p>(peers: impl IntoIterator<Item = &'p Peer>) -> String {
     Vec::from_iter(peers.into_iter().map(Peer::name)).join(", ")
 }
@@ -149,8 +152,8 @@ pub(super) struct NodeTopology {
     pub(super) peers: Vec<Peer>,
     /// The node's index in `peers`, which is also its `brokerId` and the id of its name server.
     pub(super) slot: usize,
-    /// The nodes of the first set, if this one belongs to another.
-    joined: Option<Vec<Peer>>,
+    /// The nodes of `--join`. `None` if this node belongs to the first set.
+    first_set_peers: Option<Vec<Peer>>,
     /// The `brokerName` of its set.
     pub(super) set: String,
     /// The address on which it listens.
@@ -163,9 +166,9 @@ impl NodeTopology {
     /// Finds this machine in `--peers`. Retries while DNS may not have its address yet, as for a new pod.
     pub(super) async fn find(options: &Options) -> Result<Self, String> {
         let peers = with_ports(&options.peers, options.port)?;
-        let joined =
+        let first_set_peers =
             Some(with_ports(&options.join, options.port)?).filter(|joined| !joined.is_empty());
-        let all = Vec::from_iter(peers.iter().chain(joined.iter().flatten()));
+        let all = Vec::from_iter(peers.iter().chain(first_set_peers.iter().flatten()));
         if let Some((_, twice)) = all
             .iter()
             .enumerate()
@@ -194,9 +197,11 @@ impl NodeTopology {
         };
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // Choose the listen address: loopback if the whole cluster is on it, or else all addresses of the IP version
-        // that leads to the peers. Debian maps a machine's own name to loopback, so this node must also be listed by a
-        // literal address or `localhost`.
+        // Choose the listen address. If the whole cluster is on loopback, listen only there. Otherwise listen on all
+        // addresses of the IP version that leads to the peers.
+        //
+        // A host name that resolves to loopback proves nothing, because Debian maps a machine's own name there. So
+        // loopback counts only if this node is listed as a literal address or as `localhost`.
         let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
@@ -217,7 +222,7 @@ impl NodeTopology {
             ));
         }
         // By default the first set is `broker-a`, and a further set is named after its first machine.
-        let set = match (options.setting("brokerName"), &joined) {
+        let set = match (options.setting("brokerName"), &first_set_peers) {
             (Some(name), _) => name.to_owned(),
             (None, None) => broker_name(0),
             (None, Some(_)) => format!(
@@ -233,7 +238,7 @@ impl NodeTopology {
             listen: options.host.unwrap_or(listen),
             known_addresses: addresses.concat(),
             peers,
-            joined,
+            first_set_peers,
         })
     }
 
@@ -243,11 +248,11 @@ impl NodeTopology {
 
     /// Only the nodes of the first set run name servers.
     pub(super) fn is_in_first_set(&self) -> bool {
-        self.joined.is_none()
+        self.first_set_peers.is_none()
     }
 
     pub(super) fn name_servers(&self) -> &[Peer] {
-        self.joined.as_ref().unwrap_or(&self.peers)
+        self.first_set_peers.as_ref().unwrap_or(&self.peers)
     }
 
     /// The name servers' addresses, separated by `;`.
@@ -312,7 +317,7 @@ fn local_slot(
             });
         Vec::from_iter(lines).join(", ")
     };
-    let limits = if options.host.is_some() || options.port.is_some() {
+    let options_hint = if options.host.is_some() || options.port.is_some() {
         " with this --host and --port"
     } else {
         ""
@@ -330,16 +335,16 @@ fn local_slot(
             ))
         }
         [] if candidates().any(is_dns_name) => NoSlot::AwaitsDns(format!(
-            "waiting for an address of this machine{limits} among the names in --peers: {}. DNS may be behind. If this lasts, correct the \
+            "waiting for an address of this machine{options_hint} among the names in --peers: {}. DNS may be behind. If this lasts, correct the \
              list, DNS or /etc/hosts",
             describe(&all)
         )),
         [] => NoSlot::Misconfigured(format!(
-            "--peers does not name this machine{limits}: {}. Add it to the list of all nodes",
+            "--peers does not name this machine{options_hint}: {}. Add it to the list of all nodes",
             describe(&all)
         )),
-        // Two nodes cannot share an address and port, so DNS is stale: this machine has taken over a peer's former
-        // address.
+        // Two peers resolve to the same address and port. Two nodes cannot share those, so DNS must be stale: this
+        // machine has taken over the other peer's former address.
         [a, b]
             if (is_dns_name(a) || is_dns_name(b))
                 && peers[a].port == peers[b].port

@@ -1,5 +1,8 @@
 //! Tracks whether a running `minimq node` is ready, meaning that it could take over from any other node: its name
 //! server votes and has routes, its broker is in sync, and the initial setup is done.
+//!
+//! A node runs several servers (its *roles*) in one process. Its broker belongs to a broker *set*, a master and its
+//! slaves. The *setup* creates the cluster-wide settings and the first user.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -28,13 +31,13 @@ pub(super) struct ReadinessMonitor<'s> {
     settings: &'s Settings<'s>,
     started: Instant,
     setup: Setup<'s>,
-    copies: CopiesAdjuster<'s>,
+    min_replicas_adjuster: CopiesAdjuster<'s>,
     has_been_ready: bool,
-    wait: Option<Wait>,
+    not_ready: Option<NotReadyState>,
     console: Option<Console>,
 }
 
-struct Wait {
+struct NotReadyState {
     reason: String,
     since: Instant,
     is_announced: bool,
@@ -46,9 +49,9 @@ impl<'s> ReadinessMonitor<'s> {
             settings,
             started,
             setup: Setup::new(settings),
-            copies: CopiesAdjuster::new(settings),
+            min_replicas_adjuster: CopiesAdjuster::new(settings),
             has_been_ready: false,
-            wait: None,
+            not_ready: None,
             console: None,
         }
     }
@@ -57,7 +60,7 @@ impl<'s> ReadinessMonitor<'s> {
     pub(super) async fn run(&mut self, roles: &Roles<'_>) -> Infallible {
         loop {
             if let Some(broker) = &roles.broker {
-                self.advance(roles, broker).await;
+                self.check_once(roles, broker).await;
             }
             let interval = if self.has_been_ready {
                 INTERVAL_WHEN_READY
@@ -70,11 +73,16 @@ impl<'s> ReadinessMonitor<'s> {
 
     /// One check: publishes the node's problems, and runs the setup steps that are due. Until the node is first ready,
     /// also prints why it is not.
-    async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) {
+    async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
         // Adjust `minInSyncReplicas` if machines were added or removed.
-        member_problems.extend(self.copies.adjust(roles, &member).await.err());
+        member_problems.extend(
+            self.min_replicas_adjuster
+                .adjust(roles, &member)
+                .await
+                .err(),
+        );
         let mut problems = member_problems.clone();
         if problems.is_ready() {
             problems.add(
@@ -100,8 +108,8 @@ impl<'s> ReadinessMonitor<'s> {
                 .into_iter()
                 .chain(health(broker).problems);
             match problems.find(|problem| problem.impact == Impact::NotReady) {
-                Some(problem) => self.announce_wait(problem.reason),
-                None => self.welcome(roles).await,
+                Some(problem) => self.announce_if_persistent(problem.reason),
+                None => self.on_first_ready(roles).await,
             }
         }
     }
@@ -118,6 +126,7 @@ impl<'s> ReadinessMonitor<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.topology.set;
+        // `has_machine_fault`: the broker has detected a problem with its disk or its network.
         let not_in_sync = if member.has_machine_fault && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
         } else if !member.has_role {
@@ -136,22 +145,23 @@ impl<'s> ReadinessMonitor<'s> {
         problems
     }
 
-    /// Reports a missing route at the local name server. A master registers with each name server separately, and
-    /// neither its election nor its slaves wait for that.
+    /// Returns a reason if the local name server has no route to this node's set. That can happen after a successful
+    /// election, because a master registers with each name server separately, and nothing else waits for that.
     fn why_no_route(&self, roles: &Roles<'_>, running: &Running) -> Option<String> {
         let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
-        let keys = running.broker.config.get();
-        // Consult the replicated topic table, because the master's `autoCreateTopicEnable` may differ from this node's.
-        // If the broker has the template topic for auto-creation, require a route for it too.
-        let template =
+        let config = running.broker.config.get();
+        // If topics can be auto-created, the route of the auto-creation template topic is required too. Look for that
+        // topic in the replicated topic table, because the master's `autoCreateTopicEnable` may differ from this
+        // node's.
+        let auto_create_topic =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
-        (!name_server.routes_to(&keys.broker.broker_cluster_name, set, template)).then(|| {
+        (!name_server.routes_to(&config.broker.broker_cluster_name, set, auto_create_topic)).then(|| {
             format!("this node's name server has no route to {set} yet: if that lasts, check that the master reaches its port")
         })
     }
 
-    fn announce_wait(&mut self, reason: String) {
-        match &mut self.wait {
+    fn announce_if_persistent(&mut self, reason: String) {
+        match &mut self.not_ready {
             Some(wait) if wait.reason == reason => {
                 if !wait.is_announced && wait.since.elapsed() > ANNOUNCE_AFTER {
                     ready::announce(format_args!("not ready: {reason}"));
@@ -159,7 +169,7 @@ impl<'s> ReadinessMonitor<'s> {
                 }
             }
             wait => {
-                *wait = Some(Wait {
+                *wait = Some(NotReadyState {
                     reason,
                     since: Instant::now(),
                     is_announced: false,
@@ -169,7 +179,7 @@ impl<'s> ReadinessMonitor<'s> {
     }
 
     /// Runs when the node is first ready: starts the console, and prints the addresses.
-    async fn welcome(&mut self, roles: &Roles<'_>) {
+    async fn on_first_ready(&mut self, roles: &Roles<'_>) {
         let settings = self.settings;
         roles.wait_for_filter_server().await;
         if !settings.options.no_console {
@@ -177,7 +187,7 @@ impl<'s> ReadinessMonitor<'s> {
             self.console = start_console(
                 &settings.topology.name_server_list(),
                 (Ipv4Addr::LOCALHOST, port).into(),
-                settings.tls(),
+                settings.tls_settings(),
                 settings.key.is_some(),
             );
         }

@@ -1,5 +1,6 @@
 //! Starts, restarts and stops the servers (*roles*) of a `minimq node` process: name server, broker, filter server and
-//! proxy.
+//! proxy. A node is one machine of a cluster. Only the nodes of the cluster's first broker set (a master and its
+//! slaves) run a name server.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks that all ports are free, before any role starts or writes a file.
 pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<(), String> {
     let ports = topology.local_peer().ports();
-    let broker = ports.broker(0);
+    let broker_port = ports.broker(0);
     let uses_default_proxy_port =
         options.has_proxy() && options.setting("grpcServerPort").is_none();
     for (role, port, is_needed) in [
@@ -32,9 +33,9 @@ pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<
             topology.local_peer().port,
             topology.is_in_first_set(),
         ),
-        ("broker", broker, true),
-        ("broker's VIP channel", broker - 2, true),
-        ("replication", broker + 1, true),
+        ("broker", broker_port, true),
+        ("broker's VIP channel", broker_port - 2, true),
+        ("replication", broker_port + 1, true),
         (
             "filter server",
             ports.filter_server(),
@@ -59,7 +60,7 @@ fn not_ready(reason: &str) -> ProblemList {
     problems
 }
 
-/// A role that asks for a new start.
+/// The role that has requested its own restart.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Restart {
     NameServer,
@@ -69,14 +70,15 @@ pub(super) enum Restart {
 /// The running roles. A role is `None` if this node does not run it, or if its restart has failed.
 pub(super) struct Roles<'s> {
     settings: &'s Settings<'s>,
-    /// The broker's keys at the node's start, from which those of the other roles follow.
-    keys: Arc<BrokerConfig>,
+    /// The broker's configuration at the node's start, from which the other roles' configurations are derived.
+    broker_config: Arc<BrokerConfig>,
     pub(super) name_server: Option<minimq_namesrv::Running>,
     pub(super) broker: Option<minimq_broker::broker::Running>,
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
-    /// What keeps the node from being ready. The probes of broker and name server include it.
+    /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
+    /// problems too.
     pub(super) problems: watch::Sender<ProblemList>,
 }
 
@@ -87,7 +89,7 @@ impl<'s> Roles<'s> {
     ) -> Result<Self, String> {
         let mut roles = Self {
             settings,
-            keys: config.to_arc(),
+            broker_config: config.to_arc(),
             name_server: None,
             broker: None,
             filter_server: None,
@@ -106,13 +108,13 @@ impl<'s> Roles<'s> {
 
     async fn start_all(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
         let settings = self.settings;
-        let (topology, keys) = (&settings.topology, self.keys.clone());
+        let (topology, broker_config) = (&settings.topology, self.broker_config.clone());
         if topology.is_in_first_set() {
             self.start_name_server()?;
         }
         if settings.options.has_proxy() {
             self.proxy = Some(proxy::start(
-                &settings.proxy(&keys),
+                &settings.proxy_config(&broker_config),
                 &self.local_brokers,
                 // Do not move to a free port if the configured one is in use.
                 false,
@@ -126,12 +128,16 @@ impl<'s> Roles<'s> {
                 ports.filter_server_metrics(),
             );
             let broker = settings.local_broker_address();
-            let filter_keys = settings.filter_server(&keys);
-            let filter_keys = filter_keys
+            let filter_server_config = settings.filter_server_settings(&broker_config);
+            let filter_server_config = filter_server_config
                 .iter()
                 .map(|(key, value)| (key.as_str(), value.as_str()));
-            let started =
-                filter_servers::start(listen, broker, settings.advertised_host(), filter_keys);
+            let started = filter_servers::start(
+                listen,
+                broker,
+                settings.advertised_host(),
+                filter_server_config,
+            );
             self.filter_server = Some(started.map_err(|error| error.to_string())?);
         }
         Ok(())
@@ -139,7 +145,10 @@ impl<'s> Roles<'s> {
 
     fn start_name_server(&mut self) -> Result<(), String> {
         let problems = self.problems.subscribe();
-        self.name_server = Some(self.settings.start_name_server(&self.keys, problems)?);
+        self.name_server = Some(
+            self.settings
+                .start_name_server(&self.broker_config, problems)?,
+        );
         Ok(())
     }
 
@@ -147,16 +156,16 @@ impl<'s> Roles<'s> {
         let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
         let started = start_in_node(config, self.problems.subscribe(), proxy).await;
         let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
-        declare_deployment(&running, self.settings.deployment(&self.keys));
+        declare_deployment(&running, self.settings.deployment(&self.broker_config));
         self.local_brokers.add(&running);
         self.broker = Some(running);
-        self.apply_copies();
+        self.apply_min_in_sync_replicas();
         Ok(())
     }
 
     /// Sets the broker's `minInSyncReplicas` to the number recorded in the data folder, unless the operator has set
     /// that key.
-    pub(super) fn apply_copies(&self) {
+    pub(super) fn apply_min_in_sync_replicas(&self) {
         if let Some(running) = self
             .broker
             .as_ref()
@@ -166,7 +175,7 @@ impl<'s> Roles<'s> {
             running
                 .broker
                 .config
-                .override_with(|keys| keys.store.min_in_sync_replicas = copies);
+                .override_with(|broker_config| broker_config.store.min_in_sync_replicas = copies);
         }
     }
 
@@ -206,7 +215,7 @@ impl<'s> Roles<'s> {
                     .send_replace(not_ready("the node restarts its broker"));
                 self.stop_broker().await?;
                 // `mqadmin updateBrokerConfig` may have stored keys since the last start.
-                self.start_broker(self.settings.broker()?).await
+                self.start_broker(self.settings.load_broker_config()?).await
             }
         }
     }
@@ -227,22 +236,23 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// Stops all roles. A master first hands over to a slave, which needs the name server's vote, so that stops last.
-    /// The filter server serves until the handover is done.
+    /// Stops all roles. A stopping master first hands its role over to a slave. The name servers must vote on that, so
+    /// this node's name server stops last. The filter server keeps serving until the handover is done.
     pub(super) async fn stop(mut self) -> Result<(), String> {
         self.problems
             .send_replace(not_ready("the node is stopping"));
         if let Some(proxy) = self.proxy.take() {
             proxy.drain_and_stop().await;
         }
-        let has_handed_over = self
+        // The broker cancels its `stopping` token once the handover is done.
+        let handover_done = self
             .broker
             .as_ref()
             .map(|running| running.broker.stopping.clone());
         let filter_server = self.filter_server.take();
         let stop_filter_server = async {
-            if let Some(has_handed_over) = has_handed_over {
-                has_handed_over.cancelled().await;
+            if let Some(handover_done) = handover_done {
+                handover_done.cancelled().await;
             }
             if let Some(filter_server) = filter_server {
                 filter_server.stop(Duration::ZERO).await;

@@ -1,5 +1,9 @@
 //! Derives the configuration of the servers (*roles*) in `minimq node` from the command-line options, the node's
 //! position among its peers, its data folder and the cluster's key file.
+//!
+//! "Keys" are configuration settings, except for the cluster key, the shared secret from which accounts and
+//! certificates are derived. A node has one broker, so `ports().broker(0)` and `metrics(Some(0))` are that broker's
+//! ports; `metrics(None)` is the name server's.
 
 use std::net::SocketAddr;
 
@@ -54,7 +58,7 @@ impl Settings<'_> {
     }
 
     /// The TLS keys that all roles share. Peers do not verify host names, so they trust only the cluster's CA.
-    pub(super) fn tls(&self) -> Pairs {
+    pub(super) fn tls_settings(&self) -> Pairs {
         let mode = self.options.setting("tls.server.mode");
         if self.key.is_none() {
             return Vec::from_iter(mode.map(|mode| setting("tls.server.mode", mode)));
@@ -67,14 +71,14 @@ impl Settings<'_> {
             setting("tls.client.authServer", true),
             setting(
                 "tls.client.trustCertPath",
-                self.folder.authorities().display(),
+                self.folder.ca_certificates().display(),
             ),
         ]
     }
 
     /// For the connections that the node itself opens.
     pub(super) fn client_tls(&self) -> ClientTls {
-        let keys = self.tls();
+        let keys = self.tls_settings();
         ClientTls::of_server(|name| {
             keys.iter()
                 .find(|(key, _)| key == name)
@@ -98,8 +102,8 @@ impl Settings<'_> {
             setting("brokerName", &topology.set),
             setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
-            // Start with a majority, because the broker chooses its kind of master lease by this key at startup. While
-            // new peers still copy the log, the node lowers the value after the start.
+            // Always start with a majority: the broker chooses its failover mode (the kind of master lease) from this
+            // value, and only at startup. If new peers are still copying the log, the node lowers the value afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),
@@ -132,7 +136,7 @@ impl Settings<'_> {
             setting("listenPort", topology.local_peer().ports().broker(0)),
             setting("storePathRootDir", self.folder.store().display()),
         ];
-        derived.extend(self.tls());
+        derived.extend(self.tls_settings());
         if let Some(key) = &self.key {
             derived.extend([
                 setting("authenticationEnabled", true),
@@ -146,7 +150,7 @@ impl Settings<'_> {
 
     /// Loads the broker's configuration. In rising precedence: the node's defaults, the operator's keys, the derived
     /// keys.
-    pub(super) fn broker(&self) -> Result<Config<BrokerConfig>, String> {
+    pub(super) fn load_broker_config(&self) -> Result<Config<BrokerConfig>, String> {
         if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
             return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or --insecure".to_owned());
         }
@@ -169,8 +173,8 @@ impl Settings<'_> {
     }
 
     /// The keys of the broker that also apply to the name server and the filter server.
-    fn shared_with(&self, broker: &BrokerConfig) -> Pairs {
-        let mut shared = self.tls();
+    fn shared_settings(&self, broker: &BrokerConfig) -> Pairs {
+        let mut shared = self.tls_settings();
         shared.extend(security::account_settings(broker));
         // `show` visits each key with its value. The metrics keys are shared, except the port.
         broker.show(&mut |key, value| {
@@ -185,6 +189,7 @@ impl Settings<'_> {
         shared
     }
 
+    /// Describes this node and its peers, so that tools can also list nodes that no longer answer.
     pub(super) fn deployment(&self, broker: &BrokerConfig) -> Deployment {
         let mut deployment = Deployment::default();
         deployment
@@ -208,7 +213,7 @@ impl Settings<'_> {
         problems: watch::Receiver<ProblemList>,
     ) -> Result<minimq_namesrv::Running, String> {
         let topology = &self.topology;
-        let mut settings = self.shared_with(broker);
+        let mut settings = self.shared_settings(broker);
         // Without this key, RocketMQ's producers would move the message keys of ordered topics to other broker sets
         // during a failover.
         settings.push(setting("orderMessageEnable", true));
@@ -216,7 +221,7 @@ impl Settings<'_> {
         let setup = Setup {
             settings,
             keeps_catalog: true,
-            users: security::users_of(broker),
+            users: security::name_server_user_settings(broker),
             node: Some(InNode {
                 set_size: deployment.peers.len(),
                 problems,
@@ -238,8 +243,8 @@ impl Settings<'_> {
         .map_err(|error| error.to_string())
     }
 
-    pub(super) fn filter_server(&self, broker: &BrokerConfig) -> Pairs {
-        let mut settings = self.shared_with(broker);
+    pub(super) fn filter_server_settings(&self, broker: &BrokerConfig) -> Pairs {
+        let mut settings = self.shared_settings(broker);
         settings.extend(security::filter_server_settings(broker));
         settings.push(setting(
             "allowFilterUploads",
@@ -248,8 +253,8 @@ impl Settings<'_> {
         settings
     }
 
-    /// The broker's keys, as the proxy takes them.
-    pub(super) fn proxy(&self, broker: &BrokerConfig) -> BrokerConfig {
+    /// The proxy's configuration: the broker's, with the proxy's own server certificate if the options give one.
+    pub(super) fn proxy_config(&self, broker: &BrokerConfig) -> BrokerConfig {
         let mut keys = broker.clone();
         if let Some(certificate) = &self.options.proxy_cert {
             // The proxy still presents the node's certificate when it connects to other servers.
@@ -265,7 +270,8 @@ impl Settings<'_> {
 /// Why an environment variable for this broker key has no effect, if so.
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
-        // The node chooses its folder and checks its ports by these keys, and gives them to its certificate and its other roles.
+        // The node itself needs these settings, for its folder, port checks, certificate and other servers, and reads
+        // them only from `--set`.
         "brokerName" | "brokerIP1" | "grpcServerPort" | "tls.server.mode" => {
             Some("it has no effect, because a node takes this key only from --set")
         }

@@ -1,5 +1,6 @@
-//! The initial setup that `minimq node` runs once its broker is in sync. The master of the first broker set creates the
-//! catalog (the cluster-wide settings) and the first user, and each node applies its `--apply` file.
+//! The initial setup that `minimq node` runs once its broker is in sync. The master of the first broker set (a master
+//! and its slaves) creates the catalog, which holds the cluster-wide settings, and the first user. Then each node
+//! applies the file of topics, groups and users that `--apply` names.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,8 @@ use super::roles::Roles;
 use super::settings::Settings;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Minimum time between runs of `cluster init`. It succeeds even if the broker could not apply the catalog, as on a
-/// full disk, and each run writes to the audit log.
+/// Minimum time between runs of `cluster init`. That command succeeds even if the broker cannot apply the catalog, as
+/// on a full disk. It would then be repeated constantly, and fill the audit log.
 const REPEAT_INIT_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Setup<'s> {
@@ -26,7 +27,7 @@ pub(super) struct Setup<'s> {
     is_done: bool,
 }
 
-/// A failed step, for example for lack of a master or because of an invalid cluster file. The node keeps serving, and
+/// A failed step, for example for lack of a master or because of an invalid `--apply` file. The node keeps serving, and
 /// retries.
 struct Failure {
     reason: String,
@@ -43,7 +44,8 @@ impl<'s> Setup<'s> {
         }
     }
 
-    /// Runs the steps that are due, and returns what is still missing. Cancel safe, because each step is idempotent.
+    /// Runs the steps that are due. Returns why the setup is not complete yet, or `None` once it is. Cancel safe,
+    /// because each step is idempotent.
     pub(super) async fn advance(
         &mut self,
         roles: &Roles<'_>,
@@ -84,11 +86,11 @@ impl<'s> Setup<'s> {
     ) -> Result<Option<String>, String> {
         let settings = self.settings;
         if member.is_master && settings.topology.is_in_first_set() {
-            self.create_catalog(member)
+            self.create_catalog_if_missing(member)
                 .await
                 .map_err(|why| format!("the catalog cannot be created: {why}"))?;
-            // Create the administrator once per catalog, not at each start, so that a node with an empty disk cannot
-            // bring back the initial password.
+            // With a cluster key, which has the initial password, create the administrator. Do so only if the catalog
+            // has never had a user, so that a node that restarts with an empty disk cannot bring that password back.
             if let Some(key) = settings
                 .key
                 .as_ref()
@@ -124,7 +126,7 @@ impl<'s> Setup<'s> {
             let applied = minimq_mqadmin::apply_file(
                 file,
                 &settings.topology.name_server_list(),
-                settings.tls(),
+                settings.tls_settings(),
                 settings.account(),
             )
             .await;
@@ -137,7 +139,7 @@ impl<'s> Setup<'s> {
         Ok(None)
     }
 
-    async fn create_catalog(&mut self, member: &Membership) -> Result<(), String> {
+    async fn create_catalog_if_missing(&mut self, member: &Membership) -> Result<(), String> {
         let settings = self.settings;
         let lacks_catalog = matches!(
             member.catalog_membership,
@@ -150,7 +152,7 @@ impl<'s> Setup<'s> {
         {
             for warning in minimq_mqadmin::init_catalog(
                 &settings.topology.name_server_list(),
-                settings.tls(),
+                settings.tls_settings(),
                 settings.account(),
             )
             .await?

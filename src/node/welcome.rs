@@ -1,5 +1,6 @@
-//! The messages that `minimq node` prints when it starts and when it is ready. They contain no secrets, because this
-//! output goes to logs.
+//! The messages that `minimq node` prints when it starts and when it is ready. A node is one machine of a cluster; it
+//! and its peers form a broker set, which replicates the same messages. The output contains no secrets, because it goes
+//! to logs.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -80,12 +81,12 @@ pub(super) fn announce_ready(settings: &Settings<'_>, console: Option<&Console>,
         );
     }
     _ = writeln!(text, "  data          {}", settings.folder.path().display());
-    let key = settings
+    let key_file_name = settings
         .options
         .key
         .as_deref()
         .map(|key| Path::new(key.file_name().unwrap_or_default()));
-    match key {
+    match key_file_name {
         None => {
             _ = write!(
                 text,
