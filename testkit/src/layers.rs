@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Modules from the bottom up. Each may import only those before it. A folder stands for its `mod.rs`, and for those of its files
-/// that are not listed themselves.
+/// A crate's modules, from the lowest layer to the highest. Each may import only those before it. A folder stands for
+/// its `mod.rs`, and for those of its files that are not listed themselves.
 #[derive(Clone, Copy)]
 pub struct Order<'a>(pub &'a [&'a str]);
 
@@ -149,7 +149,7 @@ impl SourceTree {
         });
     }
 
-    /// Fails if a module outside of `allowed` imports one of these names from another crate.
+    /// Fails if a module outside of `allowed` has a `use` of another crate that contains one of `words`.
     #[track_caller]
     pub fn assert_only_in(&self, allowed: &[&str], words: &[&str]) {
         let mut found = Vec::new();

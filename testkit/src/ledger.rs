@@ -10,7 +10,7 @@ pub struct Ledger<M> {
     delivered: BTreeSet<M>,
     repeats: usize,
     /// The next expected position of each ordered sequence.
-    next: BTreeMap<String, i64>,
+    next_positions: BTreeMap<String, i64>,
     violations: Vec<String>,
 }
 
@@ -20,7 +20,7 @@ impl<M> Default for Ledger<M> {
             acknowledged: BTreeSet::new(),
             delivered: BTreeSet::new(),
             repeats: 0,
-            next: BTreeMap::new(),
+            next_positions: BTreeMap::new(),
             violations: Vec::new(),
         }
     }
@@ -40,7 +40,10 @@ impl<M: Ord + Debug> Ledger<M> {
     /// Records a delivery, and a violation if the message has overtaken an earlier one of its sequence (such as a queue
     /// or a key). Positions begin at 0.
     pub fn deliver_in_order(&mut self, message: M, sequence: impl Debug, position: i64) {
-        let next = self.next.entry(format!("{sequence:?}")).or_default();
+        let next = self
+            .next_positions
+            .entry(format!("{sequence:?}"))
+            .or_default();
         if position > *next {
             self.violations.push(format!(
                 "{message:?} came before position {next} of {sequence:?}"
@@ -85,8 +88,12 @@ impl<M: Ord + Debug> Ledger<M> {
     /// Panics if there is a violation or a lost message.
     #[track_caller]
     pub fn check(&self) {
-        let faults = self.violations();
-        let first = &faults[..faults.len().min(20)];
-        assert!(faults.is_empty(), "{} faults: {first:#?}", faults.len());
+        let violations = self.violations();
+        let first = &violations[..violations.len().min(20)];
+        assert!(
+            violations.is_empty(),
+            "{} faults: {first:#?}",
+            violations.len()
+        );
     }
 }

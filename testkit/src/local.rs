@@ -1,4 +1,5 @@
-//! Runs a name server or a broker inside the test's process, where the test can inspect its state.
+//! Runs a name server or a broker inside the test's process, where the test can inspect its state. `Keys` holds a
+//! server's configuration as key-value pairs.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
     NameServer::start(name_server_config(keys)).unwrap()
 }
 
-/// Like [`name_server`], with the time without heartbeats after which a master is replaced.
+/// Like [`name_server`], but sets how long a master may miss heartbeats before the name server replaces it.
 pub fn name_server_with_heartbeat_timeout(
     keys: &Keys,
     heartbeat_timeout: Duration,
@@ -57,14 +58,14 @@ impl LocalBroker {
         }
     }
 
-    /// Starts a broker with the machine's clock and disk.
+    /// Creates and starts a broker with the real clock and disk.
     pub async fn start(keys: Keys) -> Self {
         let mut broker = Self::new(keys);
         broker.open().await;
         broker
     }
 
-    /// Starts the broker, which must not be running.
+    /// Starts this broker from its current settings. Panics if it is already running.
     pub async fn open(&mut self) {
         assert!(self.running.is_none(), "the broker runs already");
         let config: Config<BrokerConfig> = self.keys.config();

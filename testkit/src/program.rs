@@ -65,8 +65,8 @@ impl Program {
     /// Waits for the server's startup message, and returns the address in it.
     pub fn wait_until_ready(&mut self) -> &str {
         let line = self.wait_for_line("boot success");
-        let mut words = line.split([' ', ']']);
-        let address = words.find(|word| {
+        let mut tokens = line.split([' ', ']']);
+        let address = tokens.find(|word| {
             let port = word.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
             matches!(port, Some(Ok(_)))
         });
@@ -76,22 +76,23 @@ impl Program {
 
     /// Waits for a line that contains `words` in the standard output since the latest start, and returns it. Panics at
     /// once if the process exits without printing one.
-    pub fn wait_for_line(&mut self, words: &str) -> String {
-        OUTPUT_TIMEOUT.until(words, || {
+    pub fn wait_for_line(&mut self, text: &str) -> String {
+        OUTPUT_TIMEOUT.until(text, || {
+            // Check this before reading, so that a line printed just before the exit is not missed.
             let was_running = self.is_running();
             let output = self.output();
             let mut lines = output[self.output_start..].split_inclusive('\n');
-            let line = lines.find(|line| line.ends_with('\n') && line.contains(words));
-            assert!(line.is_some() || was_running, "it ended before \"{words}\"");
+            let line = lines.find(|line| line.ends_with('\n') && line.contains(text));
+            assert!(line.is_some() || was_running, "it ended before \"{text}\"");
             line.map(|line| line.trim_end().to_owned())
         })
     }
 
     /// Waits until the standard output or standard error contains `words`.
     #[track_caller]
-    pub fn wait_for_output(&self, words: &str) {
-        OUTPUT_TIMEOUT.until(words, || {
-            self.log().contains(words) || self.output().contains(words)
+    pub fn wait_for_output(&self, text: &str) {
+        OUTPUT_TIMEOUT.until(text, || {
+            self.log().contains(text) || self.output().contains(text)
         });
     }
 

@@ -40,12 +40,12 @@ pub struct Within(pub Duration);
 pub const DEFAULT_TIMEOUT: Within = Within::seconds(20);
 
 impl Within {
-    /// A limit of this many seconds.
+    /// A timeout of this many seconds.
     pub const fn seconds(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
 
-    /// Blocks until the condition holds. Panics at the limit, with `what` in the message.
+    /// Blocks until the condition holds. Panics on timeout, with `what` in the message.
     #[track_caller]
     pub fn until<F: ConditionResult>(self, what: &str, condition: impl FnMut() -> F) -> F::Value {
         match self.attempt(condition) {
@@ -66,7 +66,7 @@ impl Within {
         }
     }
 
-    /// As [`until`](Self::until), but returns `None` at the limit, so that the caller can show what it saw last.
+    /// As [`until`](Self::until), but returns `None` on timeout, so that the caller can show what it saw last.
     pub fn attempt<F: ConditionResult>(self, mut condition: impl FnMut() -> F) -> Option<F::Value> {
         let mut pauses = self.backoffs();
         loop {
@@ -91,8 +91,8 @@ impl Within {
         }
     }
 
-    /// Yields growing sleep times until the timeout. Most conditions hold at once, and polling the others should not
-    /// take CPU time from the work that they wait for.
+    /// Yields growing sleep times until the timeout. Short sleeps come first because most conditions hold almost at
+    /// once. Longer ones later leave CPU time to the code under test.
     fn backoffs(self) -> impl Iterator<Item = Duration> {
         let started = Instant::now();
         std::iter::from_fn(move || {
