@@ -31,7 +31,7 @@ pub(super) struct Audit {
     next_due: Option<Instant>,
     /// The corrupt objects, and the topics with missing offsets, that the last audit knew of.
     known_faults: BTreeSet<String>,
-    /// Whether [`Archiver::audit_unused`] has listed the objects. `backoff` paces its retries.
+    /// Whether [`Archiver::audit_without_archived_topics`] has listed the objects. `backoff` paces its retries.
     has_listed: bool,
     backoff: Backoff,
 }
