@@ -392,11 +392,13 @@ fn an_attachment_is_listed_before_its_group_consumes() {
 }
 
 #[test]
-fn a_group_that_has_only_a_filter_is_described() {
+fn a_group_that_has_only_a_filter_is_described_on_a_terminal() {
     let lab = lab_with(&orders());
     lab.ok(&format!("filter attach -g new -t T --where {LARGE}"));
-    let text = lab.ok("group describe new");
-    assert!(text.contains(LARGE), "{text}");
+    let (status, text) =
+        super::terminal::on_terminal(lab.name_server(), "group describe new", "", true);
+    assert!(status == 0 && text.contains(LARGE), "{text}");
+    lab.fails("group describe new", 5);
     let unknown = lab.line("group describe other");
     assert!(unknown.err.contains("no group other"), "{}", unknown.err);
 }

@@ -16,6 +16,7 @@ use crate::commands::rocketmq::progress::{ConsumerProgressArgs, progress};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
+use crate::dialect;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, delete_group, parse_retry_policy};
 use crate::operations::offsets::{NewOffsets, Reset};
@@ -273,9 +274,10 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached to a group that has no settings yet. So tolerate missing settings if there is a filter;
-    // otherwise `required_settings` fails for an unknown group.
-    let found = if attached.as_ref().is_ok_and(|filters| !filters.is_empty()) {
+    // A filter can be attached to a group that does not exist, and a terminal shows that filter. Scripts use the exit
+    // status to test whether a group exists, so for them `required_settings` fails.
+    let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
+    let found = if has_filter && dialect::is_terminal_style() {
         Kind::Group.settings(cx, group, &masters).await?
     } else {
         Kind::Group.required_settings(cx, group, &masters).await?
