@@ -4,15 +4,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use minimq_protocol::message::RecordRef;
 
 use super::Reader;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
-
-/// The maximum number of index lookups for one query. The lookup is repeated if none of the records that it returns can
-/// be read.
-const MAX_ROUNDS: usize = 3;
 
 /// Result of a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,36 +71,27 @@ impl Reader {
         end: i64,
     ) -> Result<QueryResult, StoreError> {
         let mut result = QueryResult::default();
-        let mut end = end;
-        for _ in 0..MAX_ROUNDS {
-            let mut found = self.index.query(topic, key, max, begin, end)?;
-            if found.physical_offsets.is_empty() {
-                break;
-            }
-            found.physical_offsets.sort_unstable();
-            // A record may be in the index twice, because RocketMQ 4.9.8 indexes some again after a crash.
-            found.physical_offsets.dedup();
-            result.index_last_update_timestamp = found.last_update_timestamp;
-            result.index_last_update_physical_offset = found.last_update_physical;
-            for (n, log_offset) in found.physical_offsets.iter().enumerate() {
-                let Some(record) = self
-                    .record_at(*log_offset, Blocking::Allowed)
-                    .map_err(ReadError::into_store_error)?
-                else {
-                    // No valid record is at this offset. Report it, so that the log is checked for corruption there. Do
-                    // not wait for a repair, since the index entry may be what is wrong.
-                    let _ = self.report_missing_record(*log_offset);
-                    continue;
-                };
-                if n == 0 {
-                    end = RecordRef::parse_slice(&record).map_or(end, |r| r.store_timestamp());
-                }
-                result.records.push(record);
-                result.physical_offsets.push(*log_offset);
-            }
-            if !result.records.is_empty() || end < begin {
-                break;
-            }
+        let mut found = self.index.query(topic, key, max, begin, end)?;
+        if found.physical_offsets.is_empty() {
+            return Ok(result);
+        }
+        found.physical_offsets.sort_unstable();
+        // A record may be in the index twice, because RocketMQ 4.9.8 indexes some again after a crash.
+        found.physical_offsets.dedup();
+        result.index_last_update_timestamp = found.last_update_timestamp;
+        result.index_last_update_physical_offset = found.last_update_physical;
+        for log_offset in &found.physical_offsets {
+            let Some(record) = self
+                .record_at(*log_offset, Blocking::Allowed)
+                .map_err(ReadError::into_store_error)?
+            else {
+                // No valid record is at this offset. Report it, so that the log is checked for corruption there. Do
+                // not wait for a repair, since the index entry may be what is wrong.
+                let _ = self.report_missing_record(*log_offset);
+                continue;
+            };
+            result.records.push(record);
+            result.physical_offsets.push(*log_offset);
         }
         Ok(result)
     }
