@@ -27,9 +27,9 @@ pub(crate) struct State {
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) engine: Engine,
     pub(crate) compiler: Compiler,
-    /// The filters that consumers have uploaded or named.
+    /// The filters that consumers have uploaded, or whose names they have given for a download from the repository.
     pub(crate) registry: Mutex<FilterRegistry>,
-    /// The filters that an operator has deployed and the broker has loaded.
+    /// The filters that an operator has deployed at the broker, which has sent them to this server.
     pub(crate) deployed: LoadedFilters,
     /// Wakes pulls that wait for an upload.
     pub(crate) uploaded: Notify,
@@ -39,6 +39,7 @@ pub(crate) struct State {
     pub(crate) flow: Arc<FlowControl>,
     /// Sends pulls to the broker.
     pub(crate) client: Client,
+    /// This server's registration with its broker.
     pub(crate) registration: Arc<Registration>,
     /// In repository mode: wakes the fetching task when a new name was registered.
     pub(crate) class_registered: Notify,
@@ -55,6 +56,7 @@ impl State {
     /// The statistics of all filters.
     pub(crate) fn statistics(&self) -> FilterServerStats {
         let mut list = self.registry.lock().list();
+        // Each filter comes with the number of consumers that have uploaded it. A deployed filter has none.
         list.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
         let now = Instant::now();
         let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);

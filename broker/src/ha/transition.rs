@@ -217,7 +217,7 @@ impl Role {
             .is_some_and(|deployment| deployment.peers.len() == 1)
     }
 
-    /// Ends the granted lease early, because the master has stopped accepting messages.
+    /// Ends the granted lease early, once no master can rely on it. See [`RoleMachine::release_lease`].
     pub(super) fn release_lease(&self) {
         self.machine.lock().release_lease();
         self.wakeup.notify_one();

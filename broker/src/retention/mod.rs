@@ -1,7 +1,7 @@
 //! Per-topic retention. All topics share the commit log, so a topic's messages are removed by raising its low
 //! watermark, below which readers see nothing. That happens when messages are older than the topic's `reserve.time`
 //! (expiry), and when an operator purges them. A watermark is a log offset with each queue's first visible offset, and
-//! is written to the journal, the broker's metadata log.
+//! is written to the journal: the broker's metadata records, which are part of the commit log.
 //!
 //! | module | what |
 //! |---|---|
@@ -57,9 +57,8 @@ impl Retention {
         // In the archive, messages below the watermark stay recoverable for a while. Purged ones must not, so record
         // the purge. It normally covers everything below the watermark. But if nothing was removed, expiry may already
         // have moved the watermark past `before_ms`, and the messages after that time must stay recoverable.
-        let change = self
-            .log
-            .record_purge(topic, before_ms.filter(|_| count == 0))?;
+        let purged_only_before_ms = if count == 0 { before_ms } else { None };
+        let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");
         Ok((change, count))
     }

@@ -226,7 +226,8 @@ impl CheckpointFile {
     }
 }
 
-/// The checkpoint of an open store. The atomics hold the fields of the table above; an unknown offset is -1.
+/// The checkpoint of an open store. The atomics hold the fields of the table above. An unknown offset is -1, except
+/// `confirmed`, which is then 0.
 #[derive(Debug)]
 pub struct Checkpoint {
     file: Arc<dyn DiskFile>,

@@ -374,6 +374,9 @@ impl Users {
     }
 
     /// A hash of users and policies. It is a secret, because guesses of passwords can be tested against it.
+    ///
+    /// The hash is stored, and compared between brokers. It covers the `Debug` output of `Decision`, `Actions` and
+    /// `Network`, so the names in these types must not change.
     pub fn digest(&self) -> String {
         // Avoid encoding JSON, which allocates for each entry: producers wait while a slave computes this hash.
         let mut content = String::new();

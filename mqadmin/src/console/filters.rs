@@ -28,7 +28,7 @@ fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
         .text("Group", |row| group_link(&row.totals.attachment.group))
         .text("Topic", |row| topic_link(&row.totals.attachment.topic))
         .text("Filter", |row| {
-let mismatches = &row.totals.mismatches;
+            let mismatches = &row.totals.mismatches;
             let attachment = &row.totals.attachment;
             let link = page_url("/filter", &[("group", &attachment.group), ("topic", &attachment.topic)]);
             html! {

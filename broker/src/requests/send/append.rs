@@ -65,8 +65,8 @@ pub(crate) async fn append_collected(
     session.timer.stage();
 }
 
-/// Waits for the connection's parked sends and, if the store refuses appends, briefly for slaves. Both are rare, so
-/// their futures are boxed to keep the task of every connection small.
+/// Waits for the connection's parked sends and, with quick failover, briefly for slaves if the store refuses appends.
+/// Both are rare, so their futures are boxed to keep the task of every connection small.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;

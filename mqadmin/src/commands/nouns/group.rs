@@ -277,7 +277,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     // A filter can be attached to a group that does not exist, and a terminal shows that filter. Scripts use the exit
     // status to test whether a group exists, so for them `required_settings` fails.
     let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
-    let found = if has_filter && dialect::is_terminal_style() {
+    let found = if has_filter && dialect::is_plain_mode() {
         Kind::Group.settings(cx, group, &masters).await?
     } else {
         Kind::Group.required_settings(cx, group, &masters).await?

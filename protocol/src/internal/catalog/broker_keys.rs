@@ -17,7 +17,8 @@ body! {
     pub struct KeyOrigins: Standard {
         /// Where each value comes from, in words for operators.
         origins: BTreeMap<String, String> = "origins";
-        /// The keys whose changes end at the next start, each with the source that overrides the change.
+        /// Keys that were changed at run time, but will lose that change when the broker restarts. Each value names the
+        /// source that wins at startup, such as the command line.
         overridden_at_start: BTreeMap<String, String> = "overriddenAtStart";
     }
 }
