@@ -521,7 +521,9 @@ impl ReceivedBatch {
                 len += part.len();
                 // Split large parts. HTTP/2 buffers a part of any size at once, which would hide that the client has
                 // stopped reading.
-                let whole = call.responses.into_charged(std::mem::take(&mut part));
+                let whole = call
+                    .responses
+                    .charge_until_dropped(std::mem::take(&mut part));
                 parts.extend(
                     whole
                         .chunks(2 * PART_BYTES)
@@ -540,7 +542,7 @@ impl ReceivedBatch {
             append(&time, &mut part);
         }
         if !part.is_empty() {
-            parts.push(call.responses.into_charged(part));
+            parts.push(call.responses.charge_until_dropped(part));
         }
         parts
     }

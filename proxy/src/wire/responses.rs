@@ -84,7 +84,7 @@ impl Responses {
     pub(crate) fn encode(&self, message: &impl Message) -> Bytes {
         let mut bytes = Vec::new();
         append(message, &mut bytes);
-        self.into_charged(bytes)
+        self.charge_until_dropped(bytes)
     }
 
     /// A response of one message.
@@ -99,7 +99,7 @@ impl Responses {
     }
 
     /// Wraps messages framed by [`append`], and charges their memory until the result is dropped.
-    pub(crate) fn into_charged(&self, bytes: Vec<u8>) -> Bytes {
+    pub(crate) fn charge_until_dropped(&self, bytes: Vec<u8>) -> Bytes {
         let cost = bytes.capacity() + size_of::<UnsentResponse>();
         Bytes::from_owner(UnsentResponse {
             bytes,
