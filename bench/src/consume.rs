@@ -22,10 +22,10 @@ pub fn run(options: &ConsumeOptions) -> anyhow::Result<Report> {
             .topic_stats(&options.topic)
             .await?
             .offset_table;
-        let stored = queues
+        let queue_lengths = queues
             .values()
             .map(|queue| queue.max_offset - queue.min_offset);
-        let stored = stored.sum::<i64>().unsigned_abs();
+        let stored = queue_lengths.sum::<i64>().unsigned_abs();
         let group = format!("Bench{}", SystemTime::UNIX_EPOCH.elapsed()?.as_micros());
         let consumer = client
             .pull_consumer(group)
@@ -35,16 +35,16 @@ pub fn run(options: &ConsumeOptions) -> anyhow::Result<Report> {
             .await?;
         let mut meter = Meter::new(options.pid)?;
         while meter.messages < stored {
-            let (before, got) = (meter.messages, consumer.poll(IDLE_TIMEOUT).await?.len());
+            let (before, received) = (meter.messages, consumer.poll(IDLE_TIMEOUT).await?.len());
             ensure!(
-                got > 0,
+                received > 0,
                 "only {before} of {stored} messages have arrived; refused pulls: {:?}",
                 consumer.failing()
             );
             if before == 0 {
                 meter.restart()?;
             }
-            meter.messages += got as u64;
+            meter.messages += received as u64;
         }
         let report = meter.report("consume");
         consumer.shutdown().await;

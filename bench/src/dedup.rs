@@ -1,5 +1,6 @@
-//! Benchmarks broker-side deduplication, which the topic attribute `dedup.window` enables: its cost for sends to that
-//! topic, and for sends to the broker's other topics.
+//! Benchmarks broker-side deduplication. A topic with the attribute `dedup.window` drops messages that are sent again
+//! within that time window. Measures what this costs for sends to that topic, and for sends to the broker's other
+//! topics.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -24,38 +25,45 @@ pub(crate) fn create_topic_with_window(broker: SocketAddr) -> anyhow::Result<()>
     create_topic(broker, DEDUP_TOPIC, 1, "+dedup.window=120")
 }
 
+/// Starts a new broker and runs the send benchmark against `topic`. `--distinct` makes all bodies differ, so that no
+/// message is dropped as a duplicate.
 fn measure(
     options: &DedupOptions,
-    program: &Path,
-    has_window: bool,
+    broker_binary: &Path,
+    has_dedup_topic: bool,
     topic: &str,
 ) -> anyhow::Result<Report> {
-    let broker = Server::broker(program, TempFolder(options.folder.join("broker")), &[])?;
-    if has_window {
+    let broker = Server::broker(
+        broker_binary,
+        TempFolder(options.folder.join("broker")),
+        &[],
+    )?;
+    if has_dedup_topic {
         create_topic_with_window(broker.addr)?;
     }
-    let line = format!(
+    let command_line = format!(
         "minimq-bench send --distinct --topic {topic} --addr {} --pid {} --warmup 0.5 --seconds {}",
         broker.addr,
         broker.pid(),
         options.seconds.as_secs_f64()
     );
-    Ok(run_command_line(&line, None)?.0)
+    Ok(run_command_line(&command_line, None)?.0)
 }
 
-/// Measures the rows in turn, each on a new broker, and prints a table.
+/// Measures every row once per round, each time on a new broker, and prints a Markdown table.
 pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
     let mut reports = ROWS.map(|_| Vec::new());
     for round in 0..usize::from(options.rounds) {
         // Start each round at another row, so that the order favours none.
         for row in (0..ROWS.len()).map(|step| (round + step) % ROWS.len()) {
-            let (_, has_window, topic) = ROWS[row];
-            // The baseline build may lack deduplication, so it runs only the row without a window.
-            let baseline = options.baseline.as_ref().filter(|_| !has_window);
+            let (_, has_dedup_topic, topic) = ROWS[row];
+            // `options.baseline` is an optional second broker binary to compare with. It may lack deduplication, so it
+            // runs only the row without a window.
+            let baseline = options.baseline.as_ref().filter(|_| !has_dedup_topic);
             reports[row].push(measure(
                 options,
                 baseline.unwrap_or(&options.broker),
-                has_window,
+                has_dedup_topic,
                 topic,
             )?);
         }

@@ -2,7 +2,7 @@
 
 use minimq_testkit::layers::{Order, SourceTree};
 
-/// The files from the bottom up. Each may import only those before it.
+/// The crate's modules, from the lowest layer to the highest. Each may import only those listed before it.
 const ORDER: Order = Order(&[
     "output",
     "options",

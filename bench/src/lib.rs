@@ -4,9 +4,15 @@
 //! - `options`: the command line.
 //! - `echo`: the reference server, which only appends its input to a file.
 //! - `send`, `pull`, `e2e` and `cold`: the basic workloads, called loads. `suite` runs them all and prints a table.
-//! - `pairs` and `production`: loads that are compared with a baseline.
-//! - `filter`, `replication`, `timers`, `receive` and `proxy`: benchmarks of single features.
-//! - `measure`, `frames` and `peer`: results, pre-encoded requests, and non-blocking connections.
+//! - `pairs`: loads that are compared with a baseline. `builds` compares two builds of the broker.
+//! - `production`: loads under production conditions, such as replication with fsync.
+//! - `archive`, `catalog` (cluster-wide metadata), `consume`, `dedup`, `filter`, `proxy`, `quotas`, `receive`,
+//!   `replication` and `timers`: benchmarks of single features.
+//! - `jetstream`, `jetstream_set` and `bare_grpc`: comparisons with NATS JetStream and with a minimal gRPC server.
+//! - `numbered` and `ordered`: clients for the deduplication and scaling test scripts.
+//! - `measure`, `ratios` and `output`: collecting, comparing and printing results.
+//! - Helpers: `frames` (pre-encoded requests), `peer` (non-blocking connections), `grpc` (a minimal client), `member`
+//!   (a common consumer interface), `noise` (random bodies) and `topic` (topic creation).
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.

@@ -9,14 +9,16 @@ use minimq_bench::{ReaderGone, cold, e2e, echo, filter, print_line, pull, replic
 
 fn main() -> anyhow::Result<()> {
     match run(Options::parse()) {
-        // The reader of the output has stopped reading.
+        // Standard output is a closed pipe, as with `| head`. That is not a failure.
         Err(error) if error.is::<ReaderGone>() => Ok(()),
         result => result,
     }
 }
 
+/// Runs the subcommand. Most modes print their own output and return early; the others yield a report that is printed
+/// at the end.
 fn run(options: Options) -> anyhow::Result<()> {
-    let (report, json) = match options.mode {
+    let (report, as_json) = match options.mode {
         Mode::AppendEcho(echo) => {
             let server = echo::AppendEcho::bind(&echo)?;
             print_line(format_args!("append-echo serves {}", server.address()))?;
@@ -24,37 +26,38 @@ fn run(options: Options) -> anyhow::Result<()> {
             return server.run(&AtomicBool::new(false));
         }
         Mode::BareGrpc(server) => return minimq_bench::bare_grpc::run(&server),
-        Mode::Archive(load) => return minimq_bench::archive::run(&load),
+        Mode::Archive(args) => return minimq_bench::archive::run(&args),
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
-        Mode::Builds(load) => return minimq_bench::builds::run(&load),
-        Mode::Catalog(load) => return minimq_bench::catalog::run(&load),
-        Mode::Dedup(load) => return minimq_bench::dedup::run(&load),
-        Mode::Numbered(load) => return minimq_bench::numbered::run(&load),
-        Mode::Ordered(load) => return minimq_bench::ordered::run(&load),
-        Mode::Filter(load) => return filter::run(&load),
-        Mode::Replication(load) => return replication::run(&load),
-        Mode::Timers(load) => return minimq_bench::timers::run(&load),
-        Mode::Receive(load) => return minimq_bench::receive::run(&load),
-        Mode::Proxy(load) => return minimq_bench::proxy::run(&load),
-        Mode::Quotas(load) => return minimq_bench::quotas::run(&load),
+        Mode::Builds(args) => return minimq_bench::builds::run(&args),
+        Mode::Catalog(args) => return minimq_bench::catalog::run(&args),
+        Mode::Dedup(args) => return minimq_bench::dedup::run(&args),
+        Mode::Numbered(args) => return minimq_bench::numbered::run(&args),
+        Mode::Ordered(args) => return minimq_bench::ordered::run(&args),
+        Mode::Filter(args) => return filter::run(&args),
+        Mode::Replication(args) => return replication::run(&args),
+        Mode::Timers(args) => return minimq_bench::timers::run(&args),
+        Mode::Receive(args) => return minimq_bench::receive::run(&args),
+        Mode::Proxy(args) => return minimq_bench::proxy::run(&args),
+        Mode::Quotas(args) => return minimq_bench::quotas::run(&args),
         Mode::Pairs(pairs) => return minimq_bench::pairs::run(&pairs),
-        Mode::Jetstream(load) => {
-            let reports = minimq_bench::jetstream::run(&load)?.map(|report| report.to_json());
+        Mode::Jetstream(args) => {
+            let reports = minimq_bench::jetstream::run(&args)?.map(|report| report.to_json());
             return print_line(format_args!("{}", serde_json::json!(reports)));
         }
-        Mode::Production(load) => return minimq_bench::production::run(&load),
-        Mode::JetstreamSet(load) => (minimq_bench::jetstream_set::run(&load)?, true),
-        Mode::Consume(load) => (minimq_bench::consume::run(&load)?, load.json),
-        Mode::Send(load) => (send::run(&load)?, load.common.json),
-        Mode::Pull(load) => (pull::run(&load)?, load.common.json),
-        Mode::E2e(load) => (e2e::run(&load)?, load.common.json),
-        Mode::Cold(load) => {
-            let done = cold::run(&load)?;
-            if !load.alone {
-                eprintln!("read meanwhile: {} old messages", done.messages_read);
+        Mode::Production(args) => return minimq_bench::production::run(&args),
+        Mode::JetstreamSet(args) => (minimq_bench::jetstream_set::run(&args)?, true),
+        Mode::Consume(args) => (minimq_bench::consume::run(&args)?, args.json),
+        Mode::Send(args) => (send::run(&args)?, args.common.json),
+        Mode::Pull(args) => (pull::run(&args)?, args.common.json),
+        Mode::E2e(args) => (e2e::run(&args)?, args.common.json),
+        Mode::Cold(args) => {
+            // Measures sends while a consumer reads old messages from disk. `--alone` omits that consumer.
+            let outcome = cold::run(&args)?;
+            if !args.alone {
+                eprintln!("read meanwhile: {} old messages", outcome.messages_read);
             }
-            (done.report, load.common.json)
+            (outcome.report, args.common.json)
         }
     };
-    report.print_and_check(json)
+    report.print_and_check(as_json)
 }

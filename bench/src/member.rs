@@ -1,4 +1,5 @@
-//! The consumer interface that lets the receive benchmark drive mini-MQ, RocketMQ and NATS JetStream alike.
+//! The consumer interface that lets one benchmark drive mini-MQ, RocketMQ and NATS JetStream alike. That benchmark
+//! measures consumers that receive messages and acknowledge each individually.
 
 use std::time::Duration;
 

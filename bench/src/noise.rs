@@ -2,10 +2,11 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Number of bytes after which the random data repeats. LZ4 looks back 64 KiB, so each of eight queues must get more
-/// than that.
+/// Number of bytes after which the random data repeats. LZ4 finds repetitions within 64 KiB. Even when the messages are
+/// spread over eight queues that are compressed separately, each queue's share of one period must exceed that.
 const PERIOD: usize = 1 << 20;
 
+/// A pool of random bytes, from which consecutive slices are taken as message bodies.
 #[derive(Debug)]
 pub(crate) struct RandomBodies {
     bytes: Vec<u8>,
@@ -24,7 +25,8 @@ impl RandomBodies {
         }
     }
 
-    /// Overwrites the body of the last encoded frame in `frames` with the next random bytes.
+    /// `frames` holds encoded send requests, and so ends with the last request's body. Overwrites that body with the
+    /// next random bytes.
     pub(crate) fn replace_body(&mut self, frames: &mut [u8]) {
         let start = frames.len() - self.body_len;
         frames[start..].copy_from_slice(&self.bytes[self.next_offset..][..self.body_len]);

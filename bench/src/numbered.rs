@@ -2,8 +2,9 @@
 //! crate, so any duplicate comes from the client's retries. A sample of the messages also goes to a control topic, for
 //! comparison.
 //!
-//! Each line of stdin is a number, up to which the program then sends messages. It prints `busy` when a quarter of them
-//! are confirmed, and `done` when all are. It fails if any send fails.
+//! The test script drives the program through stdin. Each line is a number `end`, and starts a batch: the messages
+//! numbered from the previous `end` (at first 0) up to, but excluding, this one. The program prints `busy` when a
+//! quarter of the batch is confirmed, and `done` when all of it is. It fails if any send fails.
 
 use std::time::Duration;
 

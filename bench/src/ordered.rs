@@ -1,9 +1,10 @@
 //! An ordered producer and consumer on the client crate. The test `tests/interop/scaling.sh` runs them and checks their
 //! output.
 //!
-//! The producer sends the bodies `rust-KEY NUMBER`, retries each until it is confirmed, and prints `sent BODY`. When
-//! stdin ends, it stops and prints `done`. The consumer prints `got BODY` for each message of the topic, until the
-//! program is killed.
+//! The producer cycles through `KEY_COUNT` ordering keys, and sends bodies such as `rust-3 17`: the key, and a sequence
+//! number within that key. It retries each message until the broker has stored it, and prints `sent BODY`. When stdin
+//! yields a line or ends, the producer stops and prints `done`. The consumer prints `got BODY` for each message of the
+//! topic, until the program is killed.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::options::OrderedOptions;
 use crate::output::print_line;
 
 const GROUP: &str = "rust";
-const KEYS: u64 = 24;
+const KEY_COUNT: u64 = 24;
 const SEND_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
@@ -41,10 +42,11 @@ async fn send_and_consume(options: &OrderedOptions) -> anyhow::Result<()> {
         })
         .await?;
     let producer = client.producer(GROUP).strict_order(true).build().await?;
-    let input = std::thread::spawn(|| std::io::stdin().lines().next());
-    for count in (0..).take_while(|_| !input.is_finished()) {
-        let key = format!("{GROUP}-{}", count % KEYS);
-        let body = format!("{key} {}", count / KEYS);
+    let stdin_reader = std::thread::spawn(|| std::io::stdin().lines().next());
+    for count in (0..).take_while(|_| !stdin_reader.is_finished()) {
+        let key = format!("{GROUP}-{}", count % KEY_COUNT);
+        let body = format!("{key} {}", count / KEY_COUNT);
+        // The key is the message group (not the consumer group): its messages are delivered in order.
         let send = || producer.send_in_group(&key, Message::new(&options.topic, body.clone()));
         while !send()
             .await
@@ -56,5 +58,6 @@ async fn send_and_consume(options: &OrderedOptions) -> anyhow::Result<()> {
         tokio::time::sleep(SEND_INTERVAL).await;
     }
     print_line(format_args!("done"))?;
+    // Keep the consumer running.
     std::future::pending().await
 }

@@ -1,4 +1,5 @@
-//! Creates a benchmark topic with topic attributes, such as `+dedup.window=120`.
+//! Creates a benchmark topic on one broker. Its attributes are given in RocketMQ's syntax, where `+key=value` sets one,
+//! as in `+dedup.window=120`.
 
 use std::net::SocketAddr;
 
@@ -13,6 +14,7 @@ pub(crate) fn create_topic(
     queues: u16,
     attributes: &str,
 ) -> anyhow::Result<()> {
+    // `size` is the size of message bodies, which this request does not use.
     let requests = RequestFactory {
         serialize: SerializeType::Json,
         queues,

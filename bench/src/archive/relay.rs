@@ -6,7 +6,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Passes connections on to an HTTP/1.1 server, and delays each request. Returns its own address, and ends with the process.
+/// Starts a relay to the HTTP/1.1 `server`, and returns the address that the relay listens on. Its threads run until
+/// the process exits.
 pub(super) fn start(server: SocketAddr, delay: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let addr = listener.local_addr()?;
@@ -19,12 +20,17 @@ pub(super) fn start(server: SocketAddr, delay: Duration) -> io::Result<SocketAdd
 }
 
 fn relay(client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<()> {
-    // A request begins with the first bytes of the client after an answer.
-    let is_answered = AtomicBool::new(true);
+    // HTTP is not parsed. Requests and responses alternate, so the first bytes from the client after a response start a
+    // new request. Only those bytes are delayed.
+    let expects_new_request = AtomicBool::new(true);
     std::thread::scope(|scope| {
-        scope.spawn(|| copy(server, client, || is_answered.store(true, Ordering::SeqCst)));
+        scope.spawn(|| {
+            copy(server, client, || {
+                expects_new_request.store(true, Ordering::SeqCst)
+            })
+        });
         copy(client, server, || {
-            if is_answered.swap(false, Ordering::SeqCst) {
+            if expects_new_request.swap(false, Ordering::SeqCst) {
                 std::thread::sleep(delay);
             }
         })
