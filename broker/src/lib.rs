@@ -1,14 +1,23 @@
-//! The mini-MQ broker as a library.
+//! The mini-MQ broker, a RocketMQ-compatible message broker, as a library.
 //!
-//! The crate is built in layers, and a module imports only from the layers below it. `docs/internals/architecture.md`
-//! has a diagram. From the bottom:
+//! The crate is built in layers, and no module imports from a higher layer. `docs/internals/architecture.md` has a
+//! diagram. From the bottom:
 //!
-//! 0. `base`, `config`, `statistics`, `selector` and `state`, which has the tables;
-//! 1. `log`, through which every change goes;
-//! 2. the services: `clients`, `metadata`, `waiting`, `transaction`, `produce`, `consume`, `retention` and `archiver`;
-//! 3. `ha`, `registration` and `catalog`;
-//! 4. `requests`, which calls the handler of each request code;
-//! 5. `start`, which starts and stops a broker, and what it needs for that.
+//! 0. Foundations: `config`, `base` (utilities), `statistics`, `selector` (message filters) and `state` (the tables of
+//!    topics, groups, offsets and other metadata).
+//! 1. Storage: `log` records every metadata change in the commit log. `archive_reads` reads messages from the archive,
+//!    the long-term storage in S3 or a folder.
+//! 2. Services: `clients`, `quota`, `metadata` (topics and groups), `waiting` (delayed messages), `transaction`,
+//!    `dedup`, `produce`, `consume`, `retention` and `archiver`.
+//! 3. Clustering: `ha` (replication and failover), `registration` (with the name servers) and `catalog` (the
+//!    cluster-wide settings that the name servers store).
+//! 4. Request handling: `services` (the `Broker` struct), `health`, `lag` and `requests` (the handlers).
+//! 5. Running a broker: `start`, `opening` (opens the store), `assembly` (builds the services), `listeners`, `tasks`,
+//!    `metrics`, `arrivals` (wakes long polls), `settle` (waits for background work) and `local_brokers` (in-process
+//!    connections).
+//!
+//! On top, `command_line` is the program `mqbroker`, with its one-off actions `start_check` and `archive_restore`.
+//! `compat` keeps the API of earlier releases, and `internal` serves mini-MQ's other crates.
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 

@@ -19,36 +19,44 @@ impl Broker {
     /// * a master has persisted all offset commits, and a slave has applied what its master has confirmed;
     /// * the name servers that answer know all changes of topics.
     ///
-    /// It does not wait for slaves, flushes or transaction checks. While the disk refuses queue entries, it keeps waiting.
+    /// It does not wait for slaves, flushes or transaction checks. If consume queue entries cannot be written to disk,
+    /// it keeps waiting until they can.
     #[doc(hidden)]
     pub async fn settle(self: &Arc<Self>) {
         let work = async {
-            self.dispatched_and_indexed().await;
+            self.wait_for_dispatch_and_index().await;
+            // The next pass of the delay scheduler delivers the messages that are due.
             self.delay.wait_for_next_round().await;
             let broker = self.clone();
-            // Errors are ignored here: the periodic journal task retries and logs them.
+            // The journal is the metadata, such as offset commits, that is stored in the commit log. Maintaining it
+            // writes pending commits on a master, and applies replicated records on a slave. Errors are ignored here,
+            // because a periodic task retries and logs them.
             let _ = tokio::task::spawn_blocking(move || {
                 broker.retention.expire(Tier::Local);
                 broker.replication.maintain_journal()
             })
             .await;
-            self.dispatched_and_indexed().await;
+            // The steps above may have appended more records.
+            self.wait_for_dispatch_and_index().await;
             self.registration.wait_until_registered().await;
         };
         self.stopping.run_until_cancelled(work).await;
     }
 
-    async fn dispatched_and_indexed(self: &Arc<Self>) {
+    /// Waits until the records now in the commit log are *dispatched* (added to their consume queues) and in the key
+    /// index. Records beyond the dispatch limit still await a flush or replication, and are not waited for.
+    async fn wait_for_dispatch_and_index(self: &Arc<Self>) {
         let broker = self.clone();
         let waiting = tokio::task::spawn_blocking(move || {
             let store = &broker.store;
-            let appended = store.log().max_offset();
+            let log_end = store.log().max_offset();
             let is_done = || {
-                let end = appended.min(store.log().dispatch_limit());
+                let end = log_end.min(store.log().dispatch_limit());
                 let index = store.indexer();
                 store.dispatcher().wait_for(end, STOP_CHECK_INTERVAL)
                     && index.is_none_or(|index| index.wait_for(end, STOP_CHECK_INTERVAL))
             };
+            // Not a busy loop: each `wait_for` blocks for up to `STOP_CHECK_INTERVAL`.
             while !broker.stopping.is_cancelled() && !is_done() {}
         });
         // The join fails only if the runtime shuts down.
