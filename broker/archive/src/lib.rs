@@ -1,11 +1,12 @@
-//! The archive: immutable segments with the old messages of a topic, in a folder or in S3. `README.md` has their format. The broker
-//! decides what is archived, and keeps the list of segments. No promise of compatibility covers the items of this crate.
+//! The archive, the broker's tiered storage: keeps old messages in a folder or in S3, as immutable objects called
+//! segments. Each segment has messages of one topic; `README.md` describes the format. The broker decides what is
+//! archived, and keeps the list of segments. This crate's API is not stable.
 //!
-//! | module | what |
+//! | module | purpose |
 //! |---|---|
-//! | `storage` | named objects in a folder, in S3, or simulated in memory. Backups use it too |
-//! | `segment` | writes, parses and verifies a segment; `scan` reads all of them without a list |
-//! | `manifest` | a topic's metadata object: its settings, low watermarks and lost offsets |
+//! | `storage` | stores named objects in a folder, in S3, or in memory for tests; also used by backups |
+//! | `segment` | writes, parses and verifies segments; its `scan` reads them without the broker's list |
+//! | `manifest` | a topic's metadata: settings, low watermarks (oldest retained offsets) and lost offsets |
 //! | `read` | finds messages in a list of segments, with caches and read-ahead |
 //!
 //! Errors name the object and the remedy. Corruption has the kind `InvalidData`, and a missing segment `NotFound`.

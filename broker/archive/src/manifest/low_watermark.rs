@@ -1,5 +1,5 @@
-//! A topic's low watermark: the point below which its messages have expired or were purged, and are hidden from
-//! readers.
+//! A topic's low watermark in the archive (long-term message storage): the point below which the topic's messages have
+//! expired or were purged, and are hidden from readers.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ pub struct LowWatermark {
     pub below: i64,
     /// The store time that corresponds to `below`.
     pub before_ms: i64,
-    /// The first readable offset of each queue, by queue id. Storing these avoids a search in the archive. A value that
-    /// describes an update names only the queues whose start moves.
+    /// The first readable offset of each queue, by queue id. Storing these avoids a search in the archive. If this
+    /// `LowWatermark` is an update to be merged with `raise`, the map has only the queues whose first offset changes.
     pub first_offsets: BTreeMap<i32, i64>,
 }
 
 impl LowWatermark {
-    /// The lowest valid `below`, since 0 means "no low watermark". Offset 0 holds the journal's first record, so this
-    /// hides no message.
+    /// The lowest valid value of `below`, since 0 means "no low watermark". It hides no message, because commit log
+    /// offset 0 holds a metadata record of the broker.
     pub const LOWEST: i64 = 1;
 
     /// Splits the low watermark into one or more parts, each with at most `max_queues` queues.

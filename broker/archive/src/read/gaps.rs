@@ -1,6 +1,7 @@
-//! Classifies a queue offset for which the archive has no message. Either it lies in a gap between segments (the
-//! archive's objects, each covering a range of the commit log), or it lies within a segment, which omitted the record
-//! as corrupt.
+//! Finds out why the archive (tiered storage) has no message at a queue offset.
+//!
+//! A topic is archived as a list of segments, each covering a range of the commit log. A missing message either lies in
+//! a gap that no segment covers, or lies within a segment that omitted it as corrupt.
 
 use std::io;
 
@@ -16,27 +17,28 @@ pub enum Gap {
 }
 
 impl Reader {
-    /// The gap in which a queue offset lies. `None`: it lies within a segment.
+    /// Returns the gap in which a queue offset lies, or `None` if a segment covers the offset.
     pub async fn gap_at(
         &self,
         topic: Topic<'_>,
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
-        // Find the first segment in which the queue ends after `offset`. If the queue also starts there at or before
-        // `offset`, there is no gap.
+        // Search from segment 0 for the first segment in which the queue ends after `offset`. If the queue's range in
+        // that segment starts at or before `offset`, the segment covers it.
         let next_segment = match self.first_ending_after(topic, 0, queue_id, offset).await? {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
                 return Ok(None);
             }
-            Some((number, _)) => number,
+            Some((position, _)) => position,
             None => topic.segments.len(),
         };
         let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
-        // The gap follows the segment with the queue's last message before `offset`. That need not be `previous`: each
-        // index stores the end offsets of all queues, even of those without a record in its segment.
+        // The gap follows the segment with the queue's last message before `offset`. `previous` may have no message of
+        // this queue, but its index still records where the queue ended. Take the last message's offset from there,
+        // then search for the segment that holds it.
         let last_before_gap = self
             .loader
             .open(topic.name, previous)
@@ -49,11 +51,11 @@ impl Reader {
                 .first_ending_after(topic, 0, queue_id, last_before_gap)
                 .await?
             {
-                Some((number, opened))
-                    if number > 0
+                Some((position, opened))
+                    if position > 0
                         || opened.index.starts_at_or_before(queue_id, last_before_gap) =>
                 {
-                    Gap::After(topic.segments[number].to)
+                    Gap::After(topic.segments[position].to)
                 }
                 // That message is older than the first segment, or does not exist.
                 _ => Gap::AtStart,

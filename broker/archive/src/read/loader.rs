@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cache::{Cache, Claim, Key, Part};
 use super::spill::{Spill, SpillSpace};
-use super::thrashing::Thrashing;
+use super::thrashing::ThrashingDetector;
 use crate::segment::keys::Page;
 use crate::segment::{Block, Index, Segment};
 use crate::storage::Storage;
@@ -94,7 +94,7 @@ pub(super) struct Loader {
     /// The segments whose index has failed or stalled, and has not been read since.
     suspect_segments: Mutex<HashSet<u64>>,
     /// Detects blocks that are evicted and downloaded again while a consumer is still reading them.
-    thrashing: Mutex<Thrashing>,
+    thrashing: Mutex<ThrashingDetector>,
     stats: Mutex<ReaderStats>,
     last_failure: Mutex<Option<Failure>>,
 }
@@ -136,7 +136,7 @@ impl Loader {
     }
 
     pub(super) fn is_thrashing(&self) -> bool {
-        self.thrashing.lock().is_recent()
+        self.thrashing.lock().was_detected_recently()
     }
 
     pub(super) fn cache_bytes(&self) -> usize {

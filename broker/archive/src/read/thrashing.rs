@@ -1,5 +1,5 @@
-//! Detects thrashing of the archive's block cache: blocks are evicted while consumers are still reading them, so each
-//! pull downloads its block again.
+//! Detects thrashing of the cache for blocks of messages that are downloaded from the archive (tiered storage): blocks
+//! are evicted while consumers are still reading them, so each pull downloads its block again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,50 +9,52 @@ use tokio::time::Instant;
 use super::cache::Key;
 
 /// This many repeated downloads within a [`PERIOD`] count as thrashing, which is then reported for one more period.
-const MIN_REPEATS: usize = 32;
+const MIN_REPEATED_DOWNLOADS: usize = 32;
 const PERIOD: Duration = Duration::from_secs(60);
 const MAX_TRACKED_BLOCKS: usize = 16_384;
 
 #[derive(Default)]
-pub(super) struct Thrashing {
+pub(super) struct ThrashingDetector {
     period_start: Option<Instant>,
     /// The queue offset of the last cache miss in each block.
-    misses: HashMap<Key, i64>,
-    repeats: usize,
+    last_miss_offsets: HashMap<Key, i64>,
+    repeated_downloads: usize,
     detected_at: Option<Instant>,
 }
 
-impl Thrashing {
+impl ThrashingDetector {
     /// Records a cache miss of a consumer that reads `block` at this queue offset.
     pub(super) fn record_miss(&mut self, block: Key, offset: i64) {
         let now = Instant::now();
         if self.period_start.is_none_or(|start| now - start >= PERIOD)
-            || self.misses.len() >= MAX_TRACKED_BLOCKS
+            || self.last_miss_offsets.len() >= MAX_TRACKED_BLOCKS
         {
             self.period_start = Some(now);
-            self.misses.clear();
-            self.repeats = 0;
+            self.last_miss_offsets.clear();
+            self.repeated_downloads = 0;
         }
-        // Only a miss further on in the same block counts. A retry after a failure, or a second replay, misses at the
-        // same or an earlier offset.
+        // A second miss at a later offset of the same block means that the block was evicted while being read. A miss
+        // at the same or an earlier offset does not count: it may be a retry after a failure, or another read from the
+        // start.
         if self
-            .misses
+            .last_miss_offsets
             .insert(block, offset)
             .is_some_and(|previous_offset| previous_offset < offset)
         {
-            self.repeats += 1;
-            if self.repeats >= MIN_REPEATS {
+            self.repeated_downloads += 1;
+            if self.repeated_downloads >= MIN_REPEATED_DOWNLOADS {
                 self.detected_at = Some(now);
             }
         }
     }
 
-    /// Discards the recorded misses. Called when blocks begin to spill to the local disk, which soon ends the repeats.
+    /// Discards the recorded misses. Called when the cache begins to keep blocks on the local disk too, which soon ends
+    /// the repeated downloads.
     pub(super) fn forget_misses(&mut self) {
-        self.misses.clear();
+        self.last_miss_offsets.clear();
     }
 
-    pub(super) fn is_recent(&self) -> bool {
+    pub(super) fn was_detected_recently(&self) -> bool {
         self.detected_at.is_some_and(|time| time.elapsed() < PERIOD)
     }
 }

@@ -1,6 +1,9 @@
-//! A segment is an immutable archive object with the records of one topic from a range of the commit log. It consists
-//! of compressed blocks, a key table and an index; `README.md` has the format. This file defines a segment's metadata
-//! and its object name.
+//! A *segment* is an immutable object in the archive (long-term message storage) with the records of one topic from a
+//! range of the commit log. This file defines a segment's metadata and its object name.
+//!
+//! A segment consists of compressed blocks of records (`block`), a table for lookups by message key (`keys`), and an
+//! index of the blocks (`index`), followed by a trailer. `writer` encodes a segment, `check` verifies or copies one,
+//! and `scan` reads all messages of an archive. The crate's `README.md` has the byte format.
 
 mod block;
 mod check;
@@ -16,13 +19,13 @@ pub use self::check::{Description, copy_prefix, describe, verify};
 pub(crate) use self::index::{BlockInfo, Index};
 pub use self::writer::SegmentWriter;
 
-/// A segment begins and ends with the magic and the version.
+/// A segment begins and ends with its *signature*: `MAGIC` followed by `VERSION`.
 const MAGIC: [u8; 4] = *b"MQAR";
 const VERSION: u32 = 1;
 const SIGNATURE_LENGTH: u64 = 8;
 
-/// Maximum bytes of records in a block, unless the block holds a single record. Each queue that is being read needs one
-/// block in the cache.
+/// Maximum bytes of records in a block; only a block with a single record may be larger. Blocks are kept small because
+/// the read cache needs one for each queue that is being read.
 pub(crate) const BLOCK_LENGTH: usize = 256 << 10;
 
 fn signature() -> Vec<u8> {
@@ -32,7 +35,7 @@ fn signature() -> Vec<u8> {
 /// A segment's metadata, as kept in the broker's segment list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Segment {
-    /// Start of the commit log range in which the records begin (inclusive).
+    /// Start of the segment's commit log range (inclusive). A record belongs to the range in which its first byte lies.
     pub from: i64,
     /// End of that range (exclusive).
     pub to: i64,
@@ -43,9 +46,10 @@ pub struct Segment {
     pub first_ms: i64,
     /// The highest store time of its records.
     pub last_ms: i64,
-    /// The length of the object.
+    /// The size of the object in bytes.
     pub length: u64,
-    /// The length of index and trailer, so that one request reads them.
+    /// The combined size of the index and the trailer at the object's end. Knowing it lets a reader fetch both with one
+    /// request.
     pub index_length: u32,
 }
 
@@ -59,7 +63,7 @@ impl Segment {
         )
     }
 
-    /// As [`Self::of_name`], with the length of the object.
+    /// Parses the name of a listed object like [`Self::of_name`], and also sets `length`.
     #[must_use]
     pub fn of_object(object: &Object) -> Option<(&str, Self)> {
         let (topic, mut segment) = Self::of_name(&object.name)?;

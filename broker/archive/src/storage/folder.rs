@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::threads::Threads;
+use super::threads::ArchiveRuntime;
 use super::{
     Backend, IfExists, IoFuture, MultipartUpload, ObjectLookup, Page, PageRequest, StoredObject,
     folder_listing,
@@ -122,11 +122,11 @@ impl Drop for TemporaryFile {
 
 pub(super) struct Folder {
     root: PathBuf,
-    threads: Arc<Threads>,
+    threads: Arc<ArchiveRuntime>,
 }
 
 impl Folder {
-    pub(super) fn new(root: PathBuf, threads: Arc<Threads>) -> Self {
+    pub(super) fn new(root: PathBuf, threads: Arc<ArchiveRuntime>) -> Self {
         Self { root, threads }
     }
 }
@@ -215,7 +215,7 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
 struct FileUpload {
     /// `None` while a blocking thread is writing the file, and after a failure.
     file: Option<TemporaryFile>,
-    threads: Arc<Threads>,
+    threads: Arc<ArchiveRuntime>,
 }
 
 impl MultipartUpload for FileUpload {

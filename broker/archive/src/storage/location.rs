@@ -25,25 +25,28 @@ pub enum Location<'a> {
 impl<'a> Location<'a> {
     /// Parses a location. Refuses a folder path that looks like a mistyped URL, since data meant for remote storage
     /// would end up on the local disk.
-    pub fn parse(given: &'a str) -> io::Result<Self> {
-        let neither = "it is neither a folder nor s3://BUCKET/PATH";
-        if let Some(rest) = given.strip_prefix("s3://") {
+    pub fn parse(input: &'a str) -> io::Result<Self> {
+        let unrecognized_reason = "it is neither a folder nor s3://BUCKET/PATH";
+        if let Some(rest) = input.strip_prefix("s3://") {
             return match rest.split_once('/').unwrap_or((rest, "")) {
-                ("", _) => Err(invalid_location(given, "it names no bucket")),
+                ("", _) => Err(invalid_location(input, "it names no bucket")),
                 (bucket, path) => Ok(Self::S3 { bucket, path }),
             };
         }
-        if given.is_empty() || given.contains("://") {
-            return Err(invalid_location(given, neither));
+        if input.is_empty() || input.contains("://") {
+            return Err(invalid_location(input, unrecognized_reason));
         }
-        if resembles_url(&given.trim_start().to_ascii_lowercase()) {
-            let why = format!("{neither}. If you mean a folder of this name, write ./{given}");
-            return Err(invalid_location(given, &why));
+        if resembles_url(&input.trim_start().to_ascii_lowercase()) {
+            let why = format!(
+                "{unrecognized_reason}. If you mean a folder of this name, write ./{input}"
+            );
+            return Err(invalid_location(input, &why));
         }
-        Ok(Self::Folder(Path::new(given)))
+        Ok(Self::Folder(Path::new(input)))
     }
 
-    /// This location with a percent-encoded path, if it is in S3 and that makes a difference.
+    /// The `s3://` URL of this location with its path percent-encoded. `None` for a folder, or if no character needs
+    /// encoding.
     #[must_use]
     pub fn percent_encoded(self) -> Option<String> {
         #[cfg(feature = "s3")]
@@ -58,12 +61,12 @@ impl<'a> Location<'a> {
 }
 
 fn resembles_url(path: &str) -> bool {
-    let first = path.split('/').next().unwrap_or_default();
-    first.ends_with(':')
-        || first.ends_with(".amazonaws.com")
-        || URL_PREFIXES.iter().any(|start| path.starts_with(start))
+    let first_segment = path.split('/').next().unwrap_or_default();
+    first_segment.ends_with(':')
+        || first_segment.ends_with(".amazonaws.com")
+        || URL_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
 }
 
-pub(super) fn invalid_location(given: &str, why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, format!("{given}: {why}"))
+pub(super) fn invalid_location(input: &str, why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("{input}: {why}"))
 }

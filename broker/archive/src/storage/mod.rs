@@ -27,7 +27,7 @@ use self::folder::Folder;
 pub use self::location::Location;
 use self::location::invalid_location;
 pub use self::simulated::{Condition, Simulated};
-use self::threads::Threads;
+use self::threads::ArchiveRuntime;
 pub use self::upload::Upload;
 
 /// The longest object that is read without knowing its length.
@@ -143,7 +143,7 @@ pub struct Object {
 pub struct Storage {
     backend: Arc<dyn Backend>,
     /// The dedicated thread pool. `None` for simulated storage, so that a simulation stays deterministic.
-    threads: Option<Arc<Threads>>,
+    threads: Option<Arc<ArchiveRuntime>>,
     display_name: Arc<str>,
     /// Empty, or ends with a slash.
     prefix: Arc<str>,
@@ -171,7 +171,7 @@ impl Storage {
     /// Like [`Self::open`], for any purpose.
     #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
     pub fn open_for(location: &str, purpose: Purpose) -> io::Result<Self> {
-        let threads = Arc::new(Threads::default());
+        let threads = Arc::new(ArchiveRuntime::default());
         let backend: Arc<dyn Backend> = match Location::parse(location)? {
             Location::Folder(root) => Arc::new(Folder::new(root.into(), threads.clone())),
             #[cfg(feature = "s3")]

@@ -15,7 +15,7 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{Error, MultipartId, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 
-use super::threads::Threads;
+use super::threads::ArchiveRuntime;
 use super::{
     Backend, IfExists, IoFuture, MultipartUpload, Object, ObjectLookup, Page, PageRequest, Purpose,
     StoredObject, s3_client, s3_error,
@@ -37,7 +37,7 @@ pub(super) struct Bucket {
     timeout: Option<Duration>,
     /// Whether S3 has ever answered. Before that, a failed connection suggests a wrong setting, so it is not retried.
     has_answered: Arc<AtomicBool>,
-    threads: Arc<Threads>,
+    threads: Arc<ArchiveRuntime>,
 }
 
 impl Bucket {
@@ -45,7 +45,7 @@ impl Bucket {
         name: &str,
         path: &str,
         purpose: Purpose,
-        threads: Arc<Threads>,
+        threads: Arc<ArchiveRuntime>,
     ) -> Result<Self, String> {
         let parts = path.split('/').filter(|part| !part.is_empty());
         let prefix: String = parts.flat_map(|part| [part, "/"]).collect();

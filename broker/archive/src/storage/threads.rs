@@ -1,5 +1,6 @@
-//! A dedicated tokio runtime for archive I/O. Signing requests and decompressing blocks take milliseconds, and a
-//! network file system can hang forever. Neither may take threads from the broker's sends or from its journal.
+//! A dedicated tokio runtime for the I/O of the archive (tiered storage of messages in S3 or a folder). Signing S3
+//! requests and decompressing blocks take milliseconds, and a network file system can hang forever. Such work must not
+//! occupy the threads on which the broker handles sends and writes its metadata.
 
 use std::io;
 use std::sync::Arc;
@@ -12,24 +13,25 @@ use tokio_util::task::AbortOnDropHandle;
 /// Maximum number of concurrent blocking file system calls.
 const MAX_BLOCKING_CALLS: usize = 8;
 
-pub(super) struct Threads {
-    /// Started by the first call, since most brokers never archive anything.
+pub(super) struct ArchiveRuntime {
+    /// Started on first use, since most brokers never archive anything.
     runtime: Mutex<Option<Runtime>>,
-    /// Blocking calls queue on this semaphore, where cancelling a call frees its buffers. The runtime's own queue would
-    /// keep them.
-    permits: Arc<Semaphore>,
+    /// One permit per blocking thread, so that excess calls wait here and not in tokio's queue of blocking tasks. A
+    /// call that is cancelled here frees its buffers at once; tokio's queue would keep them until a thread is free.
+    blocking_permits: Arc<Semaphore>,
 }
 
-impl Default for Threads {
+impl Default for ArchiveRuntime {
     fn default() -> Self {
         Self {
             runtime: Mutex::new(None),
-            permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS)),
+            blocking_permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS)),
         }
     }
 }
 
-impl Threads {
+impl ArchiveRuntime {
+    /// Returns a handle to the runtime, starting the runtime if necessary.
     pub(super) fn handle(&self) -> io::Result<Handle> {
         let mut runtime = self.runtime.lock();
         if let Some(runtime) = &*runtime {
@@ -45,6 +47,7 @@ impl Threads {
         Ok(runtime.insert(started).handle().clone())
     }
 
+    /// Runs `work` on this runtime. Dropping the returned future aborts the work.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -56,7 +59,7 @@ impl Threads {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let permit = self.permits.clone().acquire_owned().await;
+        let permit = self.blocking_permits.clone().acquire_owned().await;
         let running = self.handle()?.spawn_blocking(move || {
             let _permit = permit;
             work()
@@ -65,7 +68,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ArchiveRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.get_mut().take() {
             runtime.shutdown_background();
