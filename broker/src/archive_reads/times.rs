@@ -34,7 +34,7 @@ impl WaitBudget {
 
 impl ArchiveReads {
     /// A message's store time. For an archived message this is an estimate, which needs no request to the archive.
-    pub(crate) fn time_for_metrics(
+    pub(crate) fn estimated_store_time(
         &self,
         store: &Store,
         topic: &str,
@@ -48,7 +48,7 @@ impl ArchiveReads {
     }
 
     /// A message's store time. An archived message is read if the `WaitBudget` allows; otherwise its time is estimated.
-    pub(crate) fn time_for_tools(
+    pub(crate) fn store_time_or_estimate(
         &self,
         store: &Store,
         topic: &str,

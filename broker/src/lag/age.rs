@@ -126,6 +126,6 @@ fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Optio
         .or_else(|| {
             broker
                 .archive_reads
-                .time_for_metrics(store, topic, queue_id, offset)
+                .estimated_store_time(store, topic, queue_id, offset)
         })
 }

@@ -145,7 +145,7 @@ fn oldest_age_ms(broker: &Broker, topic: &str, positions: impl Iterator<Item = (
     let times = positions.filter_map(|(queue_id, offset)| {
         broker
             .archive_reads
-            .time_for_metrics(&broker.store, topic, queue_id, offset)
+            .estimated_store_time(&broker.store, topic, queue_id, offset)
     });
     let now_ms = broker.clock.now_ms();
     times.min().map_or(0, |time| (now_ms - time).max(0))

@@ -44,10 +44,12 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
             let Some(mut stats) = broker.positions.receive_stats(group, &topic, id) else {
                 continue;
             };
-            let stored =
-                broker
-                    .archive_reads
-                    .time_for_tools(&broker.store, &topic, id, stats.oldest_offset);
+            let stored = broker.archive_reads.store_time_or_estimate(
+                &broker.store,
+                &topic,
+                id,
+                stats.oldest_offset,
+            );
             // 0 if the time is unknown, or the queue has no unfinished message.
             stats.oldest_timestamp = stored
                 .ok()

@@ -324,7 +324,7 @@ impl Counter<'_> {
         let stored_ms =
             broker
                 .archive_reads
-                .time_for_metrics(&broker.store, topic, queue_id, offset)?;
+                .estimated_store_time(&broker.store, topic, queue_id, offset)?;
         let hours = broker
             .log
             .tables()

@@ -28,7 +28,7 @@ use super::super::context::{Handled, success};
 pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let time = broker
         .archive_reads
-        .time_for_tools(&broker.store, topic, queue_id, offset);
+        .store_time_or_estimate(&broker.store, topic, queue_id, offset);
     time.inspect_err(
         |error| tracing::warn!(topic, queue_id, offset, %error, "a store time cannot be read"),
     )
