@@ -1,6 +1,10 @@
-//! Recovers messages from an archive segment that was lost and has been put back. While it was lost, the part that the
-//! commit log still had was uploaded again. The returned segment overlaps that upload, so it cannot rejoin the topic's
-//! segment list. Instead, its non-overlapping prefix is copied into a new segment.
+//! Recovers messages from an archive segment that was lost and later restored. A *segment* is an object in long-term
+//! storage with one topic's messages from the commit log range `from..to`. The broker keeps a sorted list of each
+//! topic's segments, which must not overlap.
+//!
+//! Suppose that segment 100..300 is lost while the commit log still has 200..300, so the broker uploads that part
+//! again. If the lost object is then restored, it overlaps the new upload and cannot rejoin the list. Instead, its
+//! prefix 100..200 is copied into a new segment.
 
 use std::sync::Arc;
 
@@ -11,43 +15,47 @@ use crate::base::Refusal;
 use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 
 impl Archiver {
-    /// Adds the prefixes of overlapping `objects` to the segment list, and returns the number of new segments. The
-    /// caller must hold `write_lock` and own the archive.
+    /// Recovers the prefix of each of the stored `objects` that overlaps a listed segment, and returns the number of
+    /// segments added to the list. The caller must hold the archiver's `write_lock`, and this broker must be the
+    /// archive's owner (its only permitted writer).
     pub(super) async fn recover_prefixes(
         self: &Arc<Self>,
         topic: &str,
         objects: &[Segment],
     ) -> Result<i64, Refusal> {
         let listed = self.archived.segments(topic);
-        let mut count = 0;
+        let mut recovered_count = 0;
         for object in objects {
-            let Some(next) =
+            let Some(next_listed) =
                 listed.get(listed.partition_point(|segment| segment.to <= object.from))
             else {
                 continue;
             };
-            // `from..to` is a segment's commit log range. The object must begin in a gap of the list and reach into the
-            // next listed segment, and that gap must not have expired.
-            let begins_in_gap = object.from < next.from && next.from < object.to;
-            if !begins_in_gap || next.from <= self.log.tables().low_watermarks.log_offset(topic) {
+            // Skip an object unless it begins in a gap of the list and reaches into the next listed segment. Also skip
+            // it if the gap lies below the topic's low watermark, where messages have expired.
+            let begins_in_gap = object.from < next_listed.from && next_listed.from < object.to;
+            if !begins_in_gap
+                || next_listed.from <= self.log.tables().low_watermarks.log_offset(topic)
+            {
                 continue;
             }
-            let Some(prefix) = self.upload_prefix(topic, object, next.from).await? else {
+            let Some(prefix) = self.upload_prefix(topic, object, next_listed.from).await? else {
                 continue;
             };
-            // List the copy if its queue offsets fit between its neighbours. Otherwise delete it again.
+            // `plan_repair` puts into `found` the objects that fill a gap, by both log and queue offsets. If the copy
+            // is among them, add it to the list. Otherwise delete it again.
             let objects = [objects, &[prefix]].concat();
             let repair = self.plan_repair(topic, &objects).await?;
             if repair.found.contains(&prefix) {
                 self.run_blocking(move |archiver| archiver.write_repair(repair))
                     .await?;
-                count += 1;
+                recovered_count += 1;
             } else {
                 self.with_timeout(SHORT_TIMEOUT, self.storage()?.delete(&prefix.name(topic)))
                     .await?;
             }
         }
-        Ok(count)
+        Ok(recovered_count)
     }
 
     /// Copies an object's records below a log offset to a new segment. Returns `None` if the object is missing or
@@ -66,6 +74,7 @@ impl Archiver {
             return Ok(None);
         };
         self.store_object(&prefix.name(topic), vec![bytes]).await?;
+        // Fail if another broker has taken over the archive during the upload.
         self.check_owner().await?;
         Ok(Some(prefix))
     }

@@ -1,5 +1,6 @@
-//! Takes stock of an archive before `mqbroker --restore-archive` opens the store: each topic's segments, known from
-//! their object names alone, and its manifest (metadata object).
+//! Lists the contents of an archive (long-term message storage) before `mqbroker --restore-archive` opens the store.
+//! For each topic, the archive has *segments*, objects with the messages of a commit log range `from..to`, and
+//! a *manifest*, an object with metadata.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,16 +11,19 @@ use minimq_archive::{Segment, Storage, TopicManifest};
 
 use crate::base::Refusal;
 
+/// The contents of the archive, by topic name.
 pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
 
 #[derive(Default)]
 pub(super) struct StoredTopic {
+    /// The topic's segments, as far as the object listing describes them. Their contents are not read.
     pub(super) objects: Vec<Segment>,
     /// `None` if the manifest is missing or corrupt.
     pub(super) manifest: Option<TopicManifest>,
 }
 
 impl Inventory {
+    /// Lists all objects and downloads the manifests. Fails if the archive has no topic.
     pub(crate) async fn load(storage: &Storage) -> Result<Self, Refusal> {
         let to_refusal = |error: io::Error| Refusal::error(error.to_string());
         let mut topics = BTreeMap::<_, StoredTopic>::new();
@@ -46,8 +50,10 @@ impl Inventory {
 
     /// The highest commit log offset that any segment or manifest refers to.
     pub(crate) fn log_end(&self) -> i64 {
-        let end = |stored: &StoredTopic| {
+        let topic_log_end = |stored: &StoredTopic| {
             let manifest_end = stored.manifest.as_ref().map_or(0, |manifest| {
+                // A manifest can refer to offsets beyond the existing objects: the end of its last recorded segment,
+                // and the offsets below which messages are hidden, deleted for good, or skipped by the upload.
                 let last = manifest.boundary_segments.last().map_or(0, |last| last.to);
                 last.max(manifest.low_watermark.below)
                     .max(manifest.gone_below)
@@ -59,6 +65,6 @@ impl Inventory {
                 .map(|object| object.to)
                 .fold(manifest_end, i64::max)
         };
-        self.0.values().map(end).max().unwrap_or(0)
+        self.0.values().map(topic_log_end).max().unwrap_or(0)
     }
 }
