@@ -4,7 +4,8 @@ use futures_util::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinError;
 
-/// Runs work that may wait for the disk or for a lock. If this is a thread of the runtime, its tasks move to another one.
+/// Runs blocking work on the current thread. On a multi-threaded tokio runtime, the thread's other tasks first move to
+/// another worker thread.
 pub(crate) fn may_block<R>(work: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -3,8 +3,8 @@
 #[cfg(not(test))]
 pub(crate) use std::collections::HashMap;
 
-/// A map with a reproducible iteration order. That order determines the bytes of a snapshot of the tables, which must
-/// be identical in each run of the simulation test with the same seed.
+/// A map with a reproducible iteration order. The deterministic simulation test needs identical runs for the same seed,
+/// and the iteration order determines the bytes written when the broker serializes its tables.
 #[cfg(test)]
 pub(crate) type HashMap<K, V> =
     std::collections::HashMap<K, V, std::hash::BuildHasherDefault<std::hash::DefaultHasher>>;

@@ -1,4 +1,5 @@
-//! Names and addresses of this broker.
+//! The names and addresses by which clients, slaves and name servers know this broker, and helpers that derive
+//! addresses from the configuration.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,20 +10,20 @@ use crate::config::BrokerConfig;
 /// Names and addresses of this broker.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Cluster.
+    /// The name of the broker's cluster.
     pub cluster: String,
-    /// Name, shared by a master and its slaves.
+    /// The broker name, shared by a master and its slaves.
     pub name: String,
     /// The broker id at startup; 0 for a master. After a role change, the current id is `brokerId` in the
     /// configuration.
     pub id: i64,
-    /// The address for clients and name servers: `host:port`.
+    /// The `host:port` for clients and name servers, as of startup. See `address_in_routes` for the current value.
     pub address: String,
-    /// The address stored in messages.
+    /// The broker address that is written into each stored message.
     pub store_host: SocketAddr,
     /// The IP address to which the host of `address` resolves on this machine.
     pub(crate) resolved_ip: IpAddr,
-    /// Address that slaves copy the log from.
+    /// The address from which slaves replicate the commit log.
     pub ha_address: String,
     /// Distinguishes this broker from others with the same names and address. A hash of the machine and the store's
     /// folder.
@@ -40,6 +41,7 @@ impl Identity {
             .as_deref()
             .map_or_else(|| host.to_owned(), bracketed);
         match config.server.listen_port {
+            // Port 0 lets the system choose, so keep the port that was bound at startup.
             0 => format!("{host}:{port}"),
             port => format!("{host}:{port}"),
         }
@@ -55,7 +57,8 @@ pub(crate) fn bracketed(host: &str) -> String {
     }
 }
 
-/// The name servers of the configuration, or else of the environment.
+/// The name server addresses from the configuration, or else from the environment. An invalid list is logged and
+/// treated as empty.
 pub(crate) fn name_servers_of(config: &BrokerConfig) -> Vec<String> {
     let configured = config.broker.namesrv_addr.clone();
     let list = configured

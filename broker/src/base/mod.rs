@@ -1,5 +1,16 @@
-//! The broker's lowest layer: locks, errors, time and other utilities that every module may use. Nothing here depends
-//! on the state tables, the log or a service.
+//! The broker's lowest layer: utilities that depend on none of its metadata tables or services.
+//!
+//! - `blocking`, `spawn`: running blocking work and background tasks.
+//! - `locks`: mutexes with a fixed lock order (`rank`) that prevents deadlocks.
+//! - `ordered_watch`: a watched value that wakes its waiters in FIFO order.
+//! - `environment`, `time`, `hash_map`: the clocks, disk, timeouts and hash seed, which tests can replace.
+//! - `identity`: this broker's names and addresses.
+//! - `names`: length limits for the names that clients choose.
+//! - `peers`: the RPCs that this broker makes to name servers and other brokers.
+//! - `peer_permits`: concurrency limits for requests that wait for another process.
+//! - `set_lookup`: asks the name servers which broker sets (a master and its slaves) exist.
+//! - `refusal`, `start_error`: the error types of request handlers and of startup.
+//! - `saved_file`: atomically replaced files in the store's `config/` folder.
 
 mod blocking;
 mod environment;

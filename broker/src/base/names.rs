@@ -1,4 +1,5 @@
-//! Bounds the names that clients choose, before they are copied into tables, the journal or the log.
+//! Limits the length of names that clients choose, such as group names, before the broker keeps them in memory or
+//! writes them to disk.
 
 use super::refusal::Refusal;
 

@@ -8,10 +8,12 @@ use tokio::sync::Semaphore;
 #[derive(Clone, Copy)]
 pub(crate) enum Peer {
     Consumers,
+    /// The processes that run consumers' message filters.
     FilterServers,
     Slaves,
-    /// Brokers with another broker name.
+    /// Brokers of other broker sets. A set is a master and its slaves, which share a broker name.
     OtherSets,
+    /// The tiered storage for old messages: a folder or S3.
     Archive,
 }
 

@@ -13,11 +13,14 @@ use super::{Mutex, rank};
 #[derive(Debug)]
 pub(crate) struct SavedFile {
     path: PathBuf,
-    written: Mutex<Vec<u8>, { rank::FILE }>,
+    /// `rank::FILE` is this mutex's position in the broker's lock order.
+    last_written: Mutex<Vec<u8>, { rank::FILE }>,
 }
 
-/// Decodes a state table from JSON. A table near `maxTopics` or `maxOffsets` exceeds the limit of JSON nodes for
-/// requests, so the limit is raised to half the input length: each node takes at least two bytes.
+/// Decodes a saved table, such as the topics or the consumer offsets, from JSON.
+///
+/// The parser limits the number of JSON values (`nodes`) to guard against oversized requests, and a full table can
+/// exceed that limit. Each value takes at least two bytes, so a limit of half the input length admits any table.
 pub(crate) fn decode_table<T: FromValue>(json: &[u8]) -> Result<T, BodyError> {
     let limits = Limits {
         nodes: Limits::LARGE.nodes.max(json.len() / 2),
@@ -44,7 +47,7 @@ impl SavedFile {
     pub(crate) fn new(root: &Path, name: &str) -> Self {
         Self {
             path: root.join("config").join(name),
-            written: Mutex::default(),
+            last_written: Mutex::default(),
         }
     }
 
@@ -59,7 +62,7 @@ impl SavedFile {
     /// Writes the result of `content`, unless the file already has it. `content` is called under the file's lock, so that an older state
     /// never replaces a newer one. A failure is logged.
     pub(crate) fn write_or_log(&self, content: impl FnOnce() -> Vec<u8>) {
-        let mut written = self.written.lock();
+        let mut written = self.last_written.lock();
         let bytes = content();
         if *written != bytes {
             match atomic_file::write_with_backup(&self.path, &bytes) {

@@ -19,11 +19,12 @@ type Sets = BTreeMap<String, BrokerData>;
 pub(crate) enum Scope {
     OwnSet,
     OwnCluster,
-    /// A topic's route has the sets of all clusters.
+    /// The sets of every cluster that uses these name servers. A topic's route can span all of them.
     AllClusters,
 }
 
 pub(crate) struct SetLookup<'l> {
+    /// Sends the requests to the name servers.
     pub(crate) peers: &'l dyn Peers,
     pub(crate) config: &'l BrokerConfig,
     pub(crate) scope: Scope,
@@ -33,9 +34,9 @@ pub(crate) struct SetLookup<'l> {
 
 impl SetLookup<'_> {
     /// Waits for all name servers and returns the union of their answers, including this broker's own set.
-    pub(crate) async fn known_anywhere(&self) -> Sets {
+    pub(crate) async fn merged_from_all_servers(&self) -> Sets {
         let servers = name_servers_of(self.config);
-        let answers = join_all(servers.iter().map(|server| self.ask(server))).await;
+        let answers = join_all(servers.iter().map(|server| self.query_name_server(server))).await;
         let mut sets = Sets::new();
         for (name, set) in answers.into_iter().flatten() {
             let known = sets.entry(name).or_insert_with(|| set.clone());
@@ -46,10 +47,11 @@ impl SetLookup<'_> {
 
     /// Returns all sets but this broker's own, from the first name server that lists this broker's set. A name server
     /// that does not list it has just started, and its list may be incomplete. `None` if no name server qualifies.
-    pub(crate) async fn others(&self) -> Option<Sets> {
+    pub(crate) async fn other_sets(&self) -> Option<Sets> {
         let servers = name_servers_of(self.config);
-        let mut answers =
-            FuturesUnordered::from_iter(servers.iter().map(|server| self.ask(server)));
+        let mut answers = FuturesUnordered::from_iter(
+            servers.iter().map(|server| self.query_name_server(server)),
+        );
         while let Some(mut sets) = answers.next().await {
             if sets.remove(&self.config.broker.broker_name).is_some() {
                 return Some(sets);
@@ -59,7 +61,8 @@ impl SetLookup<'_> {
         servers.is_empty().then(Sets::new)
     }
 
-    async fn ask(&self, server: &str) -> Sets {
+    /// The sets within `scope` that one name server lists. Empty if the request fails.
+    async fn query_name_server(&self, server: &str) -> Sets {
         let answer = self.peers.broker_sets(Target::new(server, self.timeout));
         let mut sets = answer.await.unwrap_or_default();
         let local = &self.config.broker;

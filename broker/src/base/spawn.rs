@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-/// Starts a task that nobody waits for. It is boxed, because tokio's code for a task is otherwise compiled again for each caller.
+/// Spawns a detached task. The future is boxed so that tokio's generic task code is compiled once, rather than for each
+/// future type.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(task.boxed());
 }

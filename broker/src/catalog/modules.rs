@@ -142,7 +142,7 @@ impl Catalog {
             scope: Scope::OwnCluster,
             timeout: NAME_SERVER_TIMEOUT,
         };
-        let sets = lookup.known_anywhere().await;
+        let sets = lookup.merged_from_all_servers().await;
         sets.into_values()
             .flat_map(|set| set.broker_addrs.into_values())
             .filter(|address| *address != self.identity.address)

@@ -57,7 +57,7 @@ pub(super) async fn members_of_set(
         scope: Scope::OwnSet,
         timeout: NAME_SERVER_TIMEOUT,
     };
-    let sets = lookup.known_anywhere().await;
+    let sets = lookup.merged_from_all_servers().await;
     sets.into_values()
         .flat_map(|set| set.broker_addrs)
         .collect()

@@ -106,7 +106,7 @@ impl AttachmentCheck {
             scope: Scope::AllClusters,
             timeout: NAME_SERVER_TIMEOUT,
         };
-        let sets = lookup.known_anywhere().await;
+        let sets = lookup.merged_from_all_servers().await;
         sets.into_iter()
             .filter(|(set, _)| !self.settled.contains(set))
             .filter_map(|(name, set)| Some((name, set.broker_addrs.into_values().next()?)))

@@ -52,7 +52,7 @@ async fn other_sets(metadata: &Metadata, client: &Client) -> Vec<String> {
         scope: Scope::OwnCluster,
         timeout: NAME_SERVER_TIMEOUT,
     };
-    let sets = lookup.others().await.unwrap_or_default();
+    let sets = lookup.other_sets().await.unwrap_or_default();
     sets.into_values()
         .filter_map(|set| set.broker_addrs.into_values().next())
         .collect()

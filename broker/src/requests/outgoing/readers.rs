@@ -521,7 +521,7 @@ impl DiscoveryClient<'_> {
             scope: Scope::AllClusters,
             timeout: TIMEOUT,
         };
-        lookup.others().await
+        lookup.other_sets().await
     }
 
     /// Whether the topic's route includes `set`. `None` if no name server has the route.
