@@ -2,8 +2,12 @@
 //! without settings joins automatically. Any other set exports its settings to `mqadmin`, which merges them into the
 //! catalog and then asks the set to join.
 //!
-//! A member keeps a *local copy* of the catalog's entries, and applies them to its metadata *tables*. Both are stored
-//! in the *journal*, the metadata records in the commit log.
+//! A set that has joined is a *member*. It keeps a *local copy* of the catalog's entries, and applies them to its
+//! metadata *tables*. Both are stored in the *journal*, the metadata records in the commit log. `Content` is the
+//! catalog as read from the name servers, and `SyncState` is this broker's state of synchronization with it.
+//!
+//! This file also handles a store that was restored from a backup, or replaced by an empty one. The flag `wiped` in the
+//! set's catalog entry records such a replacement.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -32,6 +36,7 @@ impl Catalog {
         self.log.refuse_on_slave()?;
         // Fails until the journal is writable. Before that, the tables may be incomplete.
         drop(self.log.journal.writer()?);
+        // Ask the name servers whether the cluster has a catalog, which `is_enabled` then reports.
         self.probe().await;
         let mut sync = self.lock_sync().await;
         // If there is no catalog yet, `mqadmin` is about to create one that lists this set. An empty store that finds
@@ -189,6 +194,7 @@ impl Catalog {
                 .map(|entry| Change::Catalog(CatalogCopyEdit::Store((*entry).clone())));
             self.log.journal.writer()?.write(edits)?;
         }
+        // Apply the copy's configuration keys to the running broker.
         self.keys.refresh();
         let complete = CatalogCopyEdit::Complete(content.version.clone());
         self.log

@@ -1,4 +1,5 @@
-//! Applies and changes account quotas in the catalog (the cluster-wide settings). Topic and group quotas are not
+//! Keeps this broker's table of account quotas in step with the catalog, the cluster-wide settings that the name
+//! servers store. An account's quota is a set of attributes, such as `send.rate=1000`. Topic and group quotas are not
 //! handled here: they are attributes of the topic or group.
 
 use minimq_protocol::body::Attributes;
@@ -16,6 +17,8 @@ use super::apply::Batch;
 use super::{Catalog, Requester};
 
 impl Catalog {
+    /// Adds to `batch` the change, if any, that makes the account's local quota match its catalog `entry`. Without an
+    /// entry, the account has no quota.
     pub(super) fn apply_quota(
         &self,
         account: &str,
@@ -33,6 +36,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Adds a catalog entry to `settings` for each account that has a quota at this broker.
     pub(super) fn export_quotas(&self, settings: &mut Edits) {
         let table = &self.log.tables().account_quotas;
         for account in table.accounts() {
@@ -46,17 +50,19 @@ impl Catalog {
         }
     }
 
-    /// Changes an account's quota. In `changes`, `+key` sets an attribute and `-key` removes it. `check` is called once
-    /// this broker has caught up with the catalog, and so knows all users.
+    /// Changes an account's quota in the catalog. In `changes`, `+key` sets an attribute and `-key` removes it.
+    ///
+    /// `precondition` can refuse the change. It runs once this broker has caught up with the catalog, and so knows all
+    /// users.
     pub(crate) async fn change_quota(
         &self,
         account: &str,
         changes: &Attributes,
         requester: &dyn Requester,
-        check: impl Fn() -> Result<(), Refusal> + Sync,
+        precondition: impl Fn() -> Result<(), Refusal> + Sync,
     ) -> Result<PendingChange, Refusal> {
         self.change_authorized(requester, |catalog, edits| {
-            check()?;
+            precondition()?;
             let mut quota: QuotaEntry = catalog.get(account)?.unwrap_or_default();
             let changes =
                 Owner::Account.without_redundant_removals(Some(changes), &quota.attributes);
