@@ -1,4 +1,5 @@
-//! Consumer groups whose members must be notified of a changed membership.
+//! The set of consumer groups whose membership has changed, and whose members the broker has yet to notify so that they
+//! rebalance.
 
 use std::collections::HashSet;
 
@@ -14,13 +15,13 @@ pub struct Notices {
 }
 
 impl Notices {
-    /// Adds a group.
+    /// Marks a group as changed, and wakes the task that sends the notifications.
     pub fn add(&self, group: &str) {
         self.groups.lock().insert(group.to_owned());
         self.wake.notify_one();
     }
-    /// Returns when a group has been added since the last call.
-    pub(crate) async fn added(&self) {
+    /// Waits until a group is added. Returns at once if one was added since the last call.
+    pub(crate) async fn wait_for_added(&self) {
         self.wake.notified().await;
     }
 

@@ -9,19 +9,20 @@ use crate::base::{HashMap, Mutex, Refusal};
 use crate::config::BrokerConfig;
 use crate::selector::PullFilter;
 
-/// Requests up to this size are exempt from the byte limit, and limited only in number. So large requests cannot lock
-/// out consumers and operators.
+/// Requests up to this size are exempt from the byte limit; only their number is limited, elsewhere. Otherwise a few
+/// large requests could use up the limit and lock out ordinary pulls and admin requests, which are small.
 const MAX_EXEMPT_BYTES: usize = 2 << 10;
 
-/// A guard that counts a request's bytes against the limit until it is dropped.
+/// A guard that counts a request's bytes against the limit until it is dropped. Holds `None` for an exempt request.
 #[derive(Default)]
 pub(crate) struct Admission(Option<Arc<Charge>>);
 
 #[derive(Default)]
 pub(crate) struct PendingRequests {
+    /// The total bytes reserved. Each `Charge` is a share of this total, and is released when dropped.
     bytes: ByteCount,
-    /// The bytes charged for each compiled SQL selector, keyed by its memory address. Requests with the same expression
-    /// share one selector, which is charged once.
+    /// The bytes charged for each selector (compiled SQL filter expression), keyed by its memory address. Requests with
+    /// the same expression share one selector, which is charged once.
     selectors: Mutex<HashMap<usize, Weak<Charge>>>,
 }
 
@@ -49,8 +50,8 @@ impl PendingRequests {
         config: &BrokerConfig,
     ) -> Result<Admission, Refusal> {
         let selector = match filter {
-            PullFilter::Tags(codes) => {
-                return self.admit(codes.capacity() * size_of::<i32>(), config);
+            PullFilter::Tags(tag_hashes) => {
+                return self.admit(tag_hashes.capacity() * size_of::<i32>(), config);
             }
             PullFilter::Sql(selector) if selector.bytes > MAX_EXEMPT_BYTES => selector,
             PullFilter::Sql(_) | PullFilter::All => return Ok(Admission::default()),

@@ -18,7 +18,7 @@ pub(crate) async fn send_notices(broker: Arc<Broker>) {
     loop {
         tokio::select! {
             () = broker.stopping.cancelled() => return,
-            () = broker.notices.added() => {}
+            () = broker.notices.wait_for_added() => {}
         }
         tokio::time::sleep(DEBOUNCE).await;
         let groups = broker.notices.take();
