@@ -122,7 +122,7 @@ pub(crate) fn open_storage(
     config: &BrokerConfig,
     environment: &Environment,
 ) -> Result<Option<Storage>, StartError> {
-    let root = match (&environment.archive, config.archive.given_location()) {
+    let root = match (&environment.archive, config.archive.configured_location()) {
         (Some(storage), _) => storage.clone(),
         (None, Some(location)) => Storage::open(location)
             .map_err(|error| StartError::Setting(format!("archiveLocation: {error}")))?,

@@ -1,5 +1,10 @@
 //! Configuration keys of the archive: tiered storage in a folder or in S3, which keeps a topic's messages for longer
 //! than the commit log does.
+//!
+//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` that of one topic. A
+//! segment is one archived object with messages of one topic. A broker set is a master and its slaves.
+//!
+//! Each key is declared as `field: Type = default, "keyName"`. A `mutable` key can be changed at run time.
 
 use minimq_archive::Location;
 use minimq_common::config::ByteSize;
@@ -42,7 +47,7 @@ minimq_common::config! {
 
 impl ArchiveKeys {
     /// `archiveLocation`, unless it is unset or empty.
-    pub(crate) fn given_location(&self) -> Option<&str> {
+    pub(crate) fn configured_location(&self) -> Option<&str> {
         let location = self.location.as_deref()?.trim();
         (!location.is_empty()).then_some(location)
     }
@@ -50,16 +55,23 @@ impl ArchiveKeys {
 
 impl BrokerConfig {
     pub(crate) fn check_archive_keys(&self) -> Result<(), String> {
-        if let Some(location) = self.archive.given_location() {
+        if let Some(location) = self.archive.configured_location() {
             Location::parse(location).map_err(|error| format!("archiveLocation: {error}"))?;
             return Ok(());
         }
-        self.check_time_without_archive("deadLetterReserveTime", self.archive.dead_letter_hours)
+        self.check_retention_without_archive(
+            "deadLetterReserveTime",
+            self.archive.dead_letter_hours,
+        )
     }
 
-    /// Refuses a retention time above that of the commit log (`fileReservedTime`). `what` names the setting in the
-    /// error.
-    pub(crate) fn check_time_without_archive(&self, what: &str, hours: i64) -> Result<(), String> {
+    /// Validates a retention time for a broker without an archive, where it cannot exceed that of the commit log
+    /// (`fileReservedTime`). `what` names the setting in the error.
+    pub(crate) fn check_retention_without_archive(
+        &self,
+        what: &str,
+        hours: i64,
+    ) -> Result<(), String> {
         let local = self.store.file_reserved_time;
         if hours <= local {
             return Ok(());

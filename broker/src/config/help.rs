@@ -1,4 +1,5 @@
-//! The list of all keys that `mqbroker --help-keys` prints and `docs/reference/broker-keys.md` contains.
+//! Generates the reference of the broker's configuration keys, for `mqbroker --help-keys` and
+//! `docs/reference/broker-keys.md`.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -8,12 +9,14 @@ use minimq_common::config::Section;
 use super::BrokerConfig;
 use super::values::default_broker_name;
 
-/// All keys in Markdown, with defaults and descriptions. Keys without an effect are listed separately.
+/// Returns two Markdown tables: the effective keys with their defaults, and the RocketMQ keys that are accepted but
+/// ignored.
 pub(crate) fn list() -> String {
+    // The home folder is shown as `~` in default paths, unless it is empty or `/`.
     let home = std::env::var("HOME").ok().filter(|home| home.len() > 1);
-    let host = default_broker_name();
+    let host_name = default_broker_name();
     let mut config = BrokerConfig::default();
-    // Compute the defaults that depend on other keys, with no key counting as set by the user.
+    // Compute the defaults that depend on other keys. The callback answers whether the user has set a key.
     config.derive(&|_| false);
     let mut used =
         String::from("| key | default | at run time | what it does |\n|---|---|---|---|\n");
@@ -31,10 +34,10 @@ pub(crate) fn list() -> String {
             .collect::<Vec<_>>()
             .join(" ")
             .replace('|', "\\|");
-        // Defaults that depend on the machine are described, so that the list is the same everywhere.
+        // Replace the host name and home folder with placeholders, so that the output is the same on every machine.
         let default = match value.filter(|value| !value.is_empty()) {
             None => String::new(),
-            Some(value) if value == host => "the machine's name".to_owned(),
+            Some(value) if value == host_name => "the machine's name".to_owned(),
             Some(value) => match &home {
                 Some(home) => format!("`{}`", value.replace(home, "~")),
                 None => format!("`{value}`"),

@@ -1,5 +1,8 @@
-//! The replication keys of RocketMQ 5.x. In mini-MQ only `brokerRole` and `minInSyncReplicas` control replication, so
-//! each of these keys is accepted only if those two give at least the guarantee that it asks for.
+//! Declares and validates the replication settings of RocketMQ 5.x.
+//!
+//! In mini-MQ these keys change no behaviour: only `brokerRole` and `minInSyncReplicas` control replication. So a key
+//! is accepted only if those two settings already give the guarantee that it asks for. Each key is declared as
+//! `field: Type = default, "keyName"`.
 
 use std::net::SocketAddr;
 
@@ -25,7 +28,8 @@ minimq_common::config! {
 }
 
 impl BrokerConfig {
-    /// Validates `masterAddress`, and refuses a key that asks for more copies than this broker would wait for.
+    /// Refuses a key that asks for more replicas than this broker would wait for. Also validates `masterAddress`, the
+    /// address of a load balancer that always leads to the elected master.
     pub(crate) fn check_replica_keys(&self) -> Result<(), String> {
         if let Some(address) = &self.store.master_address {
             if !self.store.enable_controller_mode {

@@ -1,4 +1,11 @@
-//! Keys of the sockets (`NettyServerConfig` of RocketMQ 4.9.8).
+//! The broker's network configuration keys (`NettyServerConfig` of RocketMQ 4.9.8), and two checks of how clients may
+//! reach the broker.
+//!
+//! `config!` declares each key as `field: Type = default, "keyName"`. A `mutable` key can be changed at run time. An
+//! `ignored("reason")` key is accepted for compatibility but has no effect; its doc gives its meaning in RocketMQ.
+//!
+//! Below, a *set* is a master with its slaves, *classic clients* use RocketMQ's TCP protocol rather than gRPC, and *the
+//! transport* is mini-MQ's network layer. The *VIP channel* is RocketMQ's name for a broker's second client port.
 
 use minimq_common::internal::AccessAddress;
 
@@ -73,6 +80,7 @@ impl BrokerConfig {
         !self.broker.acl_enable && !self.users.authentication_enabled && !self.tls_auth_client
     }
 
+    /// Rejects `remotingAccessAddr` if `gatewayEnable` is off, because the address would have no effect.
     pub(crate) fn check_access_address(&self) -> Result<(), String> {
         if self.server.access_address.is_some() && !self.grpc.gateway_enable {
             return Err("--advertise and remotingAccessAddr have no effect with gatewayEnable=false: remove one of them".to_owned());

@@ -1,5 +1,7 @@
-//! Configuration keys for timed messages, which are delivered at a time that the producer chooses. The names are those
-//! of RocketMQ 5.x.
+//! Configuration keys for timed messages, which are delivered at a time that the producer chooses. Until then a message
+//! is *pending*, and its producer may *recall* (cancel) it. The key names are those of RocketMQ 5.x.
+//!
+//! Each key is declared as `field: type = default, "keyName", flags`. A `mutable` key can be changed at run time.
 
 minimq_common::config! {
     /// The keys for timed messages.

@@ -97,7 +97,7 @@ impl Metadata {
         topic: &FullTopic,
     ) -> Result<(), String> {
         match RESERVE_TIME.number_in(&topic.extras.attributes) {
-            Some(hours) if !self.has_archive => config.check_time_without_archive(
+            Some(hours) if !self.has_archive => config.check_retention_without_archive(
                 &format!("reserve.time of topic {}", topic.topic_name),
                 hours,
             ),

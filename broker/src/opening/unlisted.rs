@@ -13,7 +13,7 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
     // The archived topics: those that the table lists with a retention, and those whose settings call for the archive.
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
-    if config.archive.given_location().is_some() {
+    if config.archive.configured_location().is_some() {
         topics.extend(
             tables
                 .topics
