@@ -2,10 +2,10 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `locks` | locks on queues, for consumers that pull in order |
+//! | `locks` | queue locks, which give an ordered consumer exclusive use of a queue |
 //! | `positions` | how far each group has consumed, and where a new one starts |
 //! | `retries` | failed messages that consumers send back for a retry, and dead letters |
-//! | `filters` | filters that are deployed by name |
+//! | `filters` | named server-side message filters that operators attach to a group |
 //! | `pull` | consumers that pull by queue offset |
 //! | `receive` | consumers that receive and acknowledge single messages (POP) |
 

@@ -68,7 +68,7 @@ impl<'g> Measurement<'g> {
             Vec::from_iter((0..queues).map(|id| broker.positions.backlog(group, &topic, id)));
         let sample = LagSample {
             at_ms: broker.clock.now_ms(),
-            arrived: backlogs.iter().map(|backlog| backlog.end).sum(),
+            total_messages: backlogs.iter().map(|backlog| backlog.end).sum(),
             lag: backlogs.iter().map(|backlog| backlog.messages).sum(),
         };
         backlogs.retain(|backlog| backlog.messages > 0);

@@ -132,8 +132,12 @@ pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
         ..
     } = request.header()?;
     let found = match boundary_type.map(str::to_ascii_uppercase).as_deref() {
-        Some("LOWER") => broker.positions.first_since(topic, queue_id, timestamp),
-        Some("UPPER") => broker.positions.last_until(topic, queue_id, timestamp),
+        Some("LOWER") => broker
+            .positions
+            .first_offset_at_or_after(topic, queue_id, timestamp),
+        Some("UPPER") => broker
+            .positions
+            .last_offset_at_or_before(topic, queue_id, timestamp),
         Some(other) => {
             return Err(Refusal::error(format!(
                 "boundaryType is LOWER or UPPER, not {other:.20}"

@@ -82,7 +82,7 @@ fn decide(
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
     let timeout = poll_timeout(header, config);
     plan.waits_until = may_wait.then(|| Instant::now() + timeout);
-    plan.for_account = command
+    plan.on_behalf_of_account = command
         .ext
         .get(FOR_ACCOUNT)
         .filter(|_| is_filter_server(&cx.rights, config))

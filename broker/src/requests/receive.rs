@@ -76,7 +76,7 @@ fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<S
             ),
         )
     })?;
-    Ok(Start::EarlierEnds(ends))
+    Ok(Start::EndsAtConsumerStart(ends))
 }
 
 /// Receives messages, with long polling (code 200050).
@@ -258,7 +258,7 @@ fn parse_and_check_handle(
 /// the changes are durable; a repeated acknowledgement waits for the first one to be durable.
 ///
 /// The result counts the handles that had no effect: `stale` ones from an earlier delivery, `unknown` ones that match
-/// no delivery, and `ended` ones whose message was already finished.
+/// no delivery, and `already_finished` ones whose message was already finished.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -473,9 +473,10 @@ pub(crate) fn change_invisible_time(
         let why = match settled {
             SettleResult { stale: 1.., .. } => REDELIVERED,
             SettleResult { unknown: 1.., .. } => NOT_IN_FLIGHT,
-            SettleResult { ended: 1.., .. } => {
-                "the receipt handle is stale: the message is acknowledged, or a dead letter"
-            }
+            SettleResult {
+                already_finished: 1..,
+                ..
+            } => "the receipt handle is stale: the message is acknowledged, or a dead letter",
             SettleResult { renewed, .. } => {
                 return Ok(answer.with_header(&PopMessageResponse {
                     pop_time: renewed.pop_ms,

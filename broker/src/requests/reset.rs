@@ -119,7 +119,7 @@ fn new_offset(
     } else {
         broker
             .positions
-            .first_since(topic, queue_id, header.timestamp)
+            .first_offset_at_or_after(topic, queue_id, header.timestamp)
             .map_err(|error| store_read_refusal(&error))?
     };
     // Without `isForce`, a reset only moves backwards.

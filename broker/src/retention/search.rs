@@ -56,7 +56,9 @@ impl Retention {
             if first_kept.as_ref().is_some_and(is_expired) {
                 // Binary-search for the end of the expired prefix. Then move that end back to any earlier message that
                 // must be kept, judged first by its store time and then by its corrected time.
-                end = self.positions.first_since(topic, id, time_ms)?;
+                end = self
+                    .positions
+                    .first_offset_at_or_after(topic, id, time_ms)?;
                 let local = start.max(queue.min_offset())..end;
                 end = self.first_unexpired(topic, id, local, &unexpired)?;
                 if !corrections.is_empty() {

@@ -1,5 +1,5 @@
-//! Limits the number and total size of the deployed filter versions that a broker stores, and chooses old versions to
-//! evict for a new one.
+//! Limits the number and total size of the filter versions that a broker stores, and chooses old versions to evict for
+//! a new one. A filter is a named WebAssembly module that an operator deploys to select messages for consumer groups.
 
 use std::cmp::Reverse;
 
@@ -7,17 +7,19 @@ use minimq_protocol::body::FilterVersion;
 
 use crate::base::Refusal;
 
-/// Maximum total size of all filter modules. Every snapshot of the broker's journal contains them.
+/// Maximum total size of all filter modules. They are copied into every snapshot of the broker's metadata.
 const MAX_BYTES: i64 = 32 << 20;
 const MAX_VERSIONS: usize = 1_000;
 /// The number of newest versions of each filter that are never evicted: the latest, and one for a rollback.
 const KEPT_VERSIONS: usize = 2;
 
-fn bytes_of(versions: &[&FilterVersion]) -> i64 {
+fn total_bytes(versions: &[&FilterVersion]) -> i64 {
     versions.iter().map(|version| version.size).sum()
 }
 
-/// The versions to delete so that `new` fits. The filter whose old versions take the most room loses its oldest first.
+/// Returns the unused versions to delete so that `new` fits, or an error if there are too few. Each step evicts the
+/// oldest evictable version of the filter with the most evictable bytes, or with the most evictable versions if only
+/// the count is over its limit.
 pub(super) fn versions_to_evict(
     new: &FilterVersion,
     stored: &[FilterVersion],
@@ -25,18 +27,19 @@ pub(super) fn versions_to_evict(
 ) -> Result<Vec<FilterVersion>, Refusal> {
     let mut all = Vec::from_iter(stored.iter().chain([new]));
     all.sort_by_key(|version| (&version.name, Reverse(version.version)));
+    // One list for each filter, newest first, so that `pop` yields the oldest version.
     let mut evictable_by_name =
         Vec::from_iter(all.chunk_by(|a, b| a.name == b.name).map(|versions| {
             let older = versions.iter().copied().skip(KEPT_VERSIONS);
             Vec::from_iter(older.filter(|version| *version != new && is_unused(version)))
         }));
-    let mut bytes = bytes_of(&all);
+    let mut bytes = total_bytes(&all);
     let mut evicted = Vec::new();
     while bytes > MAX_BYTES || all.len() - evicted.len() > MAX_VERSIONS {
         let largest = match bytes > MAX_BYTES {
             true => evictable_by_name
                 .iter_mut()
-                .max_by_key(|evictable| bytes_of(evictable)),
+                .max_by_key(|evictable| total_bytes(evictable)),
             false => evictable_by_name
                 .iter_mut()
                 .max_by_key(|evictable| evictable.len()),

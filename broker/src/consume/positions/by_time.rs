@@ -1,5 +1,6 @@
-//! Finds the exact queue offset at which a store time is reached, in the archive or the local log. The store's own
-//! search returns only the nearest message, as RocketMQ 4.x does.
+//! Finds the exact queue offset at which a store time is reached. A queue has two tiers: its older messages may be in
+//! the archive (object storage or a folder), and its newer ones are in the local commit log. The store's own search is
+//! not used, because it returns only the nearest message, as RocketMQ 4.x does.
 
 use minimq_store::internal::TieredQueue;
 use minimq_store::{QueueOffset, StoreError};
@@ -8,20 +9,21 @@ use super::Positions;
 
 impl Positions {
     /// The offset of the first message that was stored at or after a time, or else the end of the queue.
-    pub(crate) fn first_since(
+    pub(crate) fn first_offset_at_or_after(
         &self,
         topic: &str,
         queue_id: i32,
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
-        let boundary = TieredQueue::of(&self.store, topic, queue_id);
+        let queue = TieredQueue::of(&self.store, topic, queue_id);
         // Read the local start before searching the archive, because the log cleaner may move the boundary between the
         // two tiers.
-        let mut low = boundary.local().start.max(0);
-        if let Some(offset) = boundary.archived_since(time_ms)? {
+        let mut low = queue.local().start.max(0);
+        if let Some(offset) = queue.archived_since(time_ms)? {
             return Ok(offset);
         }
+        // The archive has no match, so binary-search the local tier.
         let mut high = reader.max_offset(topic, queue_id).get();
         while low < high {
             let middle = low + (high - low) / 2;
@@ -43,14 +45,14 @@ impl Positions {
     }
 
     /// The offset of the last message that was stored at or before a time, or else the start of the queue.
-    pub(crate) fn last_until(
+    pub(crate) fn last_offset_at_or_before(
         &self,
         topic: &str,
         queue_id: i32,
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let start = self.first_offset(topic, queue_id);
-        let next = self.first_since(topic, queue_id, time_ms.saturating_add(1))?;
+        let next = self.first_offset_at_or_after(topic, queue_id, time_ms.saturating_add(1))?;
         Ok(start.max(next - 1))
     }
 }

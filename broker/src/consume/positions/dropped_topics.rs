@@ -1,7 +1,9 @@
-//! Tracks "dropped" topics: a consumer group still has offsets in them, but its members no longer subscribe to them.
-//! Such a topic raises no alarm. Subscriptions end with their connections, so the broker's journal records dropped
-//! topics for the times when the group has no members. The record holds the sum of the group's offsets, and stops
-//! applying when that sum changes.
+//! Tracks *dropped* topics: a consumer group still has offsets in them, but its members no longer subscribe to them.
+//! The group's lag in such a topic raises no alarm.
+//!
+//! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal (the
+//! broker's log of metadata changes). A record holds the sum of the group's offsets in the topic, as a fingerprint. If
+//! the group consumes the topic again, the sum changes and the record no longer applies.
 
 use std::collections::HashSet;
 
@@ -18,11 +20,13 @@ impl Positions {
         if let Some(subscribes) = self.clients.subscribes(group, topic) {
             return !subscribes;
         }
+        // The group is offline or has no subscriptions, so use the journal's record.
         let recorded = self.log.tables().dropped_topics.offset_sum(group, topic);
         recorded.is_some() && recorded == self.offset_sum(group, topic)
     }
 
-    /// Brings the journal up to date with the present members of a group. A refusal is ignored, since this is repeated regularly.
+    /// Records which topics the group's current members have dropped or resumed. A failed write is ignored, because
+    /// this is called periodically.
     pub(crate) fn record_dropped_topics(&self, group: &str) {
         let changes = self.changes_of_dropped_topics(group);
         if !changes.is_empty()
@@ -38,10 +42,11 @@ impl Positions {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
-        // Draw no conclusion without a subscription to an ordinary topic: manual pull consumers may name no topic, and
-        // a reader of dead letters is not the group's real application.
+        // Topics count as dropped only if the group subscribes to some ordinary topic. Otherwise its members prove
+        // nothing: they may be pull consumers that declare no subscription, or a tool that reads the group's dead
+        // letters.
         let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
-        let change = |topic: String| {
+        let change_for_topic = |topic: String| {
             // A retry topic is never dropped: POP consumers get their retries without subscribing to it.
             let offset_sum =
                 if subscribed.contains(&*topic) || topic.starts_with(name::RETRY_PREFIX) {
@@ -49,6 +54,7 @@ impl Positions {
                 } else if can_drop {
                     self.offset_sum(group, &topic)
                 } else {
+                    // Unknown whether the topic is dropped: leave its record unchanged.
                     return None;
                 };
             let recorded = self.log.tables().dropped_topics.offset_sum(group, &topic);
@@ -63,7 +69,7 @@ impl Positions {
         self.offsets
             .topics_of(group)
             .into_iter()
-            .filter_map(change)
+            .filter_map(change_for_topic)
             .collect()
     }
 

@@ -9,18 +9,18 @@ use crate::state::MAX_QUEUES;
 use super::Positions;
 
 impl Positions {
-    /// Refuses to lower `readQueueNums` to `queues` while a group has unconsumed messages in a queue that would be
+    /// Refuses to lower `readQueueNums` to `new_count` while a group has unconsumed messages in a queue that would be
     /// removed.
-    pub(crate) fn check_queue_reduction(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
+    pub(crate) fn check_queue_reduction(&self, topic: &str, new_count: i32) -> Result<(), Refusal> {
         let current_count = self
             .topics
             .get(topic)
             .map_or(0, |config| config.read_queue_nums);
-        if queues >= current_count {
+        if new_count >= current_count {
             return Ok(());
         }
         let groups = self.consumers_of(topic);
-        for queue_id in queues..current_count.min(MAX_QUEUES) {
+        for queue_id in new_count..current_count.min(MAX_QUEUES) {
             let start = self.first_offset(topic, queue_id);
             // Ask the commit log, which also counts messages that are not dispatched to their consume queue yet.
             let end = self
@@ -28,6 +28,7 @@ impl Positions {
                 .log_store()
                 .next_queue_offset(topic, queue_id)
                 .get();
+            // A group's position is the queue offset of the next message that it will consume.
             let slowest = groups
                 .iter()
                 .map(|group| (self.position(group, topic, queue_id), group))
@@ -38,7 +39,7 @@ impl Positions {
             let position = position.max(start);
             if position < end {
                 return Err(Refusal::error(format!(
-                    "readQueueNums is {queues}, but messages that {group} has not consumed wait in queue {queue_id} of {topic} \
+                    "readQueueNums is {new_count}, but messages that {group} has not consumed wait in queue {queue_id} of {topic} \
                      ({} of them): lower writeQueueNums first, and readQueueNums when they are consumed. \
                      `mqadmin group seek GROUP --to end` lets a group give them up",
                     end - position
@@ -48,10 +49,11 @@ impl Positions {
         Ok(())
     }
 
-    /// The groups whose progress in a topic this broker tracks. Broadcasting groups track their own.
+    /// The consumer groups whose progress in a topic this broker tracks, possibly with duplicates. Members of
+    /// broadcasting groups track their own progress.
     pub(crate) fn consumers_of(&self, topic: &str) -> Vec<String> {
-        if let Some(owner) = name::group_of_retry_topic(topic) {
-            return vec![owner.to_owned()];
+        if let Some(retry_group) = name::group_of_retry_topic(topic) {
+            return vec![retry_group.to_owned()];
         }
         let mut groups = self.clients.groups_subscribing(topic);
         // Leave out broadcasting groups, for which `topics_of` is empty.

@@ -1,5 +1,13 @@
 //! Consumer offsets (`ConsumerOffsetManager` of RocketMQ 4.9.8): how far each group has consumed, and where it starts
-//! or resumes in each queue.
+//! or resumes in each queue. This file declares the service, `Positions`; its logic is in the submodules.
+//!
+//! - `commit` stores offsets, `position` computes a group's offset and backlog, and `by_time` finds the offset for a
+//!   timestamp.
+//! - `rewind`, `new_queues` and `new_sets` keep a group from skipping messages: after a failover, in added queues, and
+//!   when a topic is extended to this *broker set* (a master and its slaves).
+//! - `fewer_queues` guards against removing queues that have unconsumed messages.
+//! - `lag_history` samples each group's lag, and `losses` counts messages that were deleted unconsumed.
+//! - `dropped_topics` tracks topics in which a group has offsets but to which it no longer subscribes.
 
 mod by_time;
 mod commit;

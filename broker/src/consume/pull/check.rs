@@ -50,7 +50,7 @@ impl Pulls {
         let is_stale = self
             .positions
             .new_queues
-            .is_stale(queue, plan.connection, plan.offset);
+            .is_stale(queue, plan.connection_id, plan.offset);
         let mut commit_offset = if is_stale { 0 } else { header.commit_offset };
         let commits = pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET);
         let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
@@ -61,11 +61,11 @@ impl Pulls {
             let rewinds = &self.positions.rewinds;
             // A consumer that does not commit keeps its own offsets, so it is tracked by connection rather than by
             // group.
-            let tracked_connection = (!commits).then_some(plan.connection);
+            let tracked_connection = (!commits).then_some(plan.connection_id);
             plan.offset = rewinds.clamp_offset(queue, tracked_connection, plan.offset);
             commit_offset = rewinds.clamp_offset(queue, tracked_connection, commit_offset);
             // From now on, this consumer's offsets come from this master and need no clamping.
-            rewinds.mark_synced(queue, plan.connection);
+            rewinds.mark_synced(queue, plan.connection_id);
         }
         if commits && !config.is_slave() {
             // Ignore a refusal: a full offset table must not keep the group from reading.
@@ -128,12 +128,12 @@ fn validate_and_plan(
     Ok(PullPlan {
         group: group.into(),
         // Only the filter servers' own group may pull on behalf of another group.
-        for_group: (group == name::FILTERSRV_CONSUMER_GROUP)
+        on_behalf_of_group: (group == name::FILTERSRV_CONSUMER_GROUP)
             .then(|| request.for_group.map(Into::into))
             .flatten(),
-        connection: request.connection,
+        connection_id: request.connection,
         rights: request.rights.clone(),
-        for_account: None,
+        on_behalf_of_account: None,
         waits_until: None,
         grant: None,
         topic: topic.into(),

@@ -45,7 +45,7 @@ fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
 impl PullPlan {
     /// The group whose filter applies: the consumer's, even if a filter server pulls on its behalf.
     pub(super) fn consumer_group(&self) -> &str {
-        self.for_group.as_ref().unwrap_or(&self.group)
+        self.on_behalf_of_group.as_ref().unwrap_or(&self.group)
     }
 
     pub(crate) fn may_need_deployed_filter(&self, pulls: &Pulls, read: &PullRead) -> bool {

@@ -54,7 +54,7 @@ impl PullPlan {
             return Ok(());
         }
         let account = self
-            .for_account
+            .on_behalf_of_account
             .as_deref()
             .or(self.rights.caller().map(Caller::name));
         if let Some(grant) = pulls

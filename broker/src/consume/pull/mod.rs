@@ -1,15 +1,13 @@
 //! Serves pull requests, which read a queue from a given offset (`PullMessageProcessor` of RocketMQ 4.9.8).
 //!
-//! | module | what |
-//! |---|---|
-//! | `check`, `plan` | validates a pull and chooses its filter |
-//! | `read` | reads the messages and answers |
-//! | `held`, `wake` | holds long polls, and answers them when messages arrive |
-//! | `old_reads` | throttles consumers that are far behind |
-//! | `archived` | loads messages from the archive |
-//! | `limited` | enforces quotas |
-//! | `deployed` | has a filter server evaluate a group's deployed filter |
-//! | `withheld` | redirects consumers from a lagging slave to the master |
+//! - `check` and `plan` validate a pull and choose its filter.
+//! - `read` reads the messages and answers.
+//! - `held` keeps the long polls, and `wake` answers them when messages arrive.
+//! - `old_reads` throttles consumers that are far behind.
+//! - `archived` loads messages from the archive (tiered storage).
+//! - `limited` enforces rate quotas.
+//! - `deployed` applies the filter that an operator has attached to the group, using a separate filter server.
+//! - `withheld` lets a lagging slave answer without messages, and redirect the consumer to the master.
 
 mod archived;
 mod check;
@@ -50,7 +48,7 @@ pub(crate) use old_reads::OldReads;
 pub(crate) use plan::PullPlan;
 pub(crate) use read::{PullRead, read_refusal, status_name};
 
-/// Serves the groups that pull.
+/// The service that answers pull requests, with the parts of the broker that it uses.
 pub(crate) struct Pulls {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
@@ -59,22 +57,28 @@ pub(crate) struct Pulls {
     pub(crate) log: Arc<Log>,
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) offsets: Arc<OffsetTable>,
+    /// The SQL filters that consumers register in their heartbeats.
     pub(crate) registered_filters: Arc<RegisteredFilters>,
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
+    /// The service that commits and looks up consumer offsets. `offsets` is the underlying table.
     pub(crate) positions: Arc<Positions>,
+    /// The filters that operators have attached to groups.
     pub(crate) filters: Arc<Filters>,
+    /// The long polls that wait for messages.
     pub(crate) held: Arc<HeldPulls>,
     pub(crate) quotas: Arc<Quotas>,
     /// How many pulls wait for the archive.
     pub(crate) waiting_for_archive: AtomicUsize,
     /// How many pulls wait for a quota.
     pub(crate) waiting_for_quota: AtomicUsize,
+    /// Limits the total memory of waiting requests.
     pub(crate) pending_requests: Arc<PendingRequests>,
     pub(crate) old_reads: Arc<OldReads>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// On a slave: the number of journal records that were known to be applied when a pull last checked.
+    /// On a slave: the length of the journal (the metadata changes replicated from the master) when a pull last applied
+    /// it. If the length has changed, a pull applies the new records before it filters messages.
     pub(crate) journal_applied: AtomicI64,
 }

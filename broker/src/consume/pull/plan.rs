@@ -1,5 +1,8 @@
 //! `PullPlan`: a validated pull request, with everything needed to read its messages. A long poll keeps its plan while
 //! it waits.
+//!
+//! A pull comes from a consumer, or from a filter server: a separate process that pulls and filters messages on a
+//! consumer's behalf.
 
 use std::sync::Arc;
 
@@ -13,17 +16,17 @@ use crate::quota::Grant;
 use crate::selector::PullFilter;
 use crate::statistics::GetItems;
 
-/// The data needed to read messages for a pull, without its connection.
+/// The parameters of one pull request.
 #[derive(Debug, Clone)]
 pub(crate) struct PullPlan {
+    /// The consumer group named in the request.
     pub(crate) group: Arc<str>,
-    /// The consumer's group, if a filter server pulls for it under a group of its own.
-    pub(crate) for_group: Option<Arc<str>>,
-    /// Id of the connection.
-    pub(crate) connection: u64,
+    /// If a filter server pulls under its own group: the group of the consumer that it serves.
+    pub(crate) on_behalf_of_group: Option<Arc<str>>,
+    pub(crate) connection_id: u64,
     pub(crate) rights: Rights,
-    /// The consumer's account, if a filter server pulls for it.
-    pub(crate) for_account: Option<Arc<str>>,
+    /// If a filter server pulls: the account of the consumer that it serves.
+    pub(crate) on_behalf_of_account: Option<Arc<str>>,
     /// Until when the consumer is willing to wait for messages.
     pub(crate) waits_until: Option<Instant>,
     /// The quota reserved for this pull, once it has found messages.
@@ -36,6 +39,7 @@ pub(crate) struct PullPlan {
     pub(crate) filter: Arc<PullFilter>,
     /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
     pub(crate) sub_version: Option<i64>,
+    /// The counters for this group's pulls from this queue.
     pub(crate) stats: Arc<GetItems>,
     /// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
     pub(crate) suggested_brokers: (i64, i64),
@@ -47,7 +51,9 @@ impl PullPlan {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
-    /// Maps the status of a store read to the pull's response code.
+    /// Maps the status of a store read to the pull's response code. The status names are RocketMQ's:
+    /// `OffsetOverflowOne` means that the offset is exactly at the end of the queue, and `OffsetOverflowBadly` that it
+    /// is beyond.
     pub(crate) fn response_code(&self, status: GetStatus) -> i32 {
         match status {
             GetStatus::Found => response::SUCCESS,

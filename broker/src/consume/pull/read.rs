@@ -58,7 +58,7 @@ impl PullPlan {
     pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<PullRead, ReadError> {
         let queue = GroupQueue::new(&self.group, &self.topic, self.queue_id);
         let new_queues = &pulls.positions.new_queues;
-        let is_from_deleted_topic = new_queues.is_stale(queue, self.connection, self.offset);
+        let is_from_deleted_topic = new_queues.is_stale(queue, self.connection_id, self.offset);
         let request = GetRequest {
             topic: &self.topic,
             queue_id: self.queue_id,

@@ -12,12 +12,13 @@ use minimq_store::GetStatus;
 use super::plan::PullPlan;
 use super::{Pulls, status_name};
 
-/// Prevents a busy loop: a consumer whose route still lists this broker as the master pulls again at once.
+/// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
+/// it again at once, which without a delay would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
 impl PullPlan {
-    /// Sends an empty response that suggests the master. After an error response, an Apache RocketMQ consumer would
-    /// pause for seconds, and then ask the same broker again.
+    /// Sends an empty response that suggests the master. An error response would not work: an Apache RocketMQ consumer
+    /// would pause for seconds, and then ask the same broker again.
     pub(crate) async fn redirect_to_master(self, pulls: Arc<Pulls>, responder: Responder) {
         tokio::time::sleep(RESPONSE_DELAY).await;
         let reader = pulls.store.reader();

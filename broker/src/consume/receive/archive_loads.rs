@@ -1,5 +1,6 @@
-//! Tracks the reads of a POP worker (the task that serves one group and topic) whose messages are still being loaded
-//! from the archive. The worker retries such reads instead of blocking, and this file decides when they time out.
+//! Decides when a POP read that waits for the archive (tiered storage) times out. In POP consumption, the broker hands
+//! out individual messages, with one worker task for each group and topic. The worker does not block while messages are
+//! loaded from the archive: it retries the read later.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +10,19 @@ use crate::archive_reads::ARCHIVE_READ_TIMEOUT;
 
 use super::queue_ref::QueueRef;
 
-/// The reads of a worker that wait for the archive, by queue id and offset.
+/// The reads of one worker that wait for the archive. A read is identified by `(queue, queue offset)`.
 #[derive(Default)]
 pub(super) struct ArchiveLoads {
     /// When each read was first and last attempted.
     pub(super) attempts: BTreeMap<(QueueRef, i64), (Instant, Instant)>,
-    /// The read whose load the worker awaits next: the first one recorded since `take_awaited`.
-    awaited: Option<(QueueRef, i64)>,
+    /// The first read that has had to wait since the worker last took this value.
+    next_to_await: Option<(QueueRef, i64)>,
 }
 
 impl ArchiveLoads {
-    /// Records an attempt at a read that has to wait. Returns false if the read has timed out.
-    pub(super) fn may_wait(&mut self, read: (QueueRef, i64)) -> bool {
+    /// Records that a read found its messages not loaded yet. Returns true if it may keep waiting, and false if it has
+    /// timed out.
+    pub(super) fn record_attempt(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first_attempt, last_attempt) = self.attempts.entry(read).or_insert((now, now));
         // A read that was not attempted for a whole timeout starts afresh.
@@ -30,14 +32,16 @@ impl ArchiveLoads {
         *last_attempt = now;
         let may_wait = now - *first_attempt < ARCHIVE_READ_TIMEOUT;
         if may_wait {
-            self.awaited.get_or_insert(read);
+            self.next_to_await.get_or_insert(read);
         }
         may_wait
     }
 
-    pub(super) fn take_awaited(&mut self) -> Option<(QueueRef, i64)> {
+    /// Returns the read whose load the worker should await next. Also forgets the reads that were not attempted for a
+    /// whole timeout.
+    pub(super) fn take_next_to_await(&mut self) -> Option<(QueueRef, i64)> {
         self.attempts
             .retain(|_, (_, last_attempt)| last_attempt.elapsed() < ARCHIVE_READ_TIMEOUT);
-        self.awaited.take()
+        self.next_to_await.take()
     }
 }

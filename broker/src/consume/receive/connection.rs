@@ -1,5 +1,6 @@
-//! Identifies a POP consumer, connected directly or through a proxy, and tracks whether it is alive. The broker renews
-//! (extends) the invisible time of a consumer's unacknowledged messages only while it is.
+//! Identifies a POP consumer, connected directly or through a proxy, and tracks whether it is alive. A received message
+//! stays invisible to other consumers for a limited time. The broker renews (extends) that time only while the
+//! message's *holder*, the consumer that received it, is alive.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,6 +15,7 @@ use super::sdk_clients::SdkClient;
 pub(crate) enum Consumer {
     /// A directly connected client, which counts as gone when its connection closes.
     Connected(Connection),
+    /// A gRPC client, whose requests a proxy forwards.
     BehindProxy(Arc<SdkClient>),
 }
 
@@ -28,11 +30,12 @@ impl Consumer {
     /// The id that marks this consumer as the holder of in-flight messages: odd for a connection, even for a proxy's
     /// client. It is never 0, which means no holder.
     pub(super) fn holder_id(&self) -> u32 {
-        let (number, kind) = match self {
+        let (id, parity_offset) = match self {
             Self::Connected(connection) => (connection.id(), 1),
             Self::BehindProxy(client) => (client.number, 2),
         };
-        (number % u64::from(u32::MAX / 2)) as u32 * 2 + kind
+        // The modulo keeps the result within `u32`.
+        (id % u64::from(u32::MAX / 2)) as u32 * 2 + parity_offset
     }
 
     /// A counter that grows while the consumer is active. `None` if its connection is closed.
@@ -48,7 +51,9 @@ impl Consumer {
 /// A consumer whose messages the broker renews.
 pub(super) struct Holder {
     pub(super) consumer: Consumer,
+    /// The consumer's access rights, kept so that their revocation can be detected.
     pub(super) rights: Rights,
+    /// The last observed value of `Consumer::activity_counter`.
     pub(super) activity_counter: Option<u64>,
     pub(super) last_active_ms: i64,
 }

@@ -1,5 +1,6 @@
-//! A map from (group, topic) to the mailbox of its POP worker task. It is indexed both ways, so that an event finds the
-//! workers of one group or one topic without scanning the others.
+//! A map from (consumer group, topic) to `T`, the mailbox of the worker task that serves that pair's receive (POP)
+//! requests. It is indexed both ways, so that the workers of one group or one topic are found without scanning the
+//! others.
 
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use minimq_protocol::name;
 
 use crate::base::HashMap;
 
+/// A two-level map: topic → group → entry in `by_topic`, and group → topic → entry in `by_group`.
 type Index<T> = HashMap<Arc<str>, HashMap<Arc<str>, Arc<T>>>;
 
 /// One entry for each group and topic.
@@ -65,19 +67,23 @@ impl<T> Directory<T> {
             .flat_map(HashMap::values)
     }
 
-    /// Visits the entries whose workers can deliver a message stored in `topic`. For a message in a retry topic,
-    /// `origin` is its original topic, if it names one.
+    /// Visits the entries whose workers can deliver a message stored in `topic`.
+    ///
+    /// A group's retry topic holds the failed messages of all its topics, and each is redelivered by the worker of its
+    /// `original_topic`. If that topic is unknown, all workers of the group are visited.
     pub(super) fn for_each_affected(
         &self,
         topic: &str,
-        origin: Option<&str>,
+        original_topic: Option<&str>,
         mut visit: impl FnMut(&Arc<T>),
     ) {
         if let Some(groups) = self.by_topic.get(topic) {
             groups.values().for_each(&mut visit);
         }
-        match (name::group_of_retry_topic(topic), origin) {
-            (Some(group), Some(origin)) => self.get(group, origin).into_iter().for_each(visit),
+        match (name::group_of_retry_topic(topic), original_topic) {
+            (Some(group), Some(original_topic)) => {
+                self.get(group, original_topic).into_iter().for_each(visit)
+            }
             (Some(group), None) => self.of_group(group).for_each(visit),
             (None, _) => {}
         }
@@ -97,15 +103,15 @@ mod tests {
             directory.insert(&group.into(), &topic.into(), &entry);
         }
         directory.remove("G1", "T7", &Arc::new(()));
-        for (topic, origin, expected) in [
+        for (topic, original_topic, expected) in [
             ("%RETRY%G1", Some("T7"), 1),
             ("%RETRY%G1", None, 100),
             ("%RETRY%Other", None, 0),
             ("T7", None, 3),
         ] {
             let mut visits = 0;
-            directory.for_each_affected(topic, origin, |_| visits += 1);
-            assert_eq!(visits, expected, "{topic} {origin:?}");
+            directory.for_each_affected(topic, original_topic, |_| visits += 1);
+            assert_eq!(visits, expected, "{topic} {original_topic:?}");
         }
         for (group, topic) in names() {
             directory.remove(&group, &topic, &entry);

@@ -1,6 +1,9 @@
-//! When a pending (unacknowledged) message of a POP group can be delivered. The journal stores this condition as one
-//! number, `due_ms`, for each `PendingRun` (a range of consecutive pending messages): positive for a time, 0 for ordering, and
-//! negative for a topic.
+//! `Due` says when a pending (unacknowledged) message can be delivered to a POP group, a consumer group that
+//! acknowledges each message separately.
+//!
+//! The broker tracks pending messages in *runs* of consecutive offsets (`PendingRun`), and persists them in the journal
+//! (its metadata records in the commit log). A run's `Due` is stored as one number, `due_ms`: a positive time for `At`,
+//! 0 for `AfterPredecessors`, and the bitwise complement of a `TopicHash`, which is negative, for `Parked`.
 
 use sha2::{Digest, Sha256};
 
@@ -21,11 +24,13 @@ impl TopicHash {
 pub(super) enum Due {
     /// After this time, in ms since 1970.
     At(i64),
-    /// As soon as no earlier message of its message group is pending.
+    /// As soon as no earlier message with the same ordering key (message group) is pending.
     AfterPredecessors,
-    /// The message is in the group's shared retry topic, and is reserved for the worker of its original topic, which
-    /// has this hash. The stored value is a time before 1970, so the message is also due for a consumer that receives
-    /// from the retry topic directly.
+    /// When the group next receives from the topic with this hash. All topics of a group share one retry topic, so a
+    /// receive for one topic may find a retry that belongs to another, and parks it for that other topic.
+    ///
+    /// The negative stored value also reads as a time in the past, so a consumer that receives directly from the retry
+    /// topic gets the message at once.
     Parked(TopicHash),
 }
 
@@ -47,7 +52,8 @@ impl Due {
     }
 }
 
-/// The runs of a retry queue that are parked for this topic, and then those that are due for any topic.
+/// The deliverable runs of a retry queue, each with its first queue offset: first those parked for `topic`, then the
+/// unparked runs that are due before `now_ms`.
 pub(super) fn due_retries(
     queue: &InFlightQueue,
     topic: TopicHash,

@@ -14,14 +14,18 @@ use super::sdk_clients::SdkClient;
 /// The parameters of a receive request.
 pub(crate) struct ReceiveRequest {
     pub(crate) connection: Connection,
+    /// The caller's access rights.
     pub(crate) rights: Rights,
     /// The queue to read, or `None` for all queues.
     pub(crate) queue_id: Option<i32>,
-    /// Maximum number of messages. With 0, the request only stores where a new group begins.
+    /// Maximum number of messages. With 0, nothing is delivered: the request only stores the initial offsets of a new
+    /// consumer group.
     pub(crate) count: usize,
+    /// How long the delivered messages stay invisible to other consumers.
     pub(crate) invisible_ms: i64,
     pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
+    /// Whether messages with the same ordering key (message group) must be delivered in order.
     pub(crate) in_order: bool,
     /// Whether the broker extends the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
@@ -29,7 +33,7 @@ pub(crate) struct ReceiveRequest {
     pub(crate) max_retries: Option<i32>,
     /// An id that the client repeats when it retries a request whose answer it did not get.
     pub(crate) attempt_id: Option<String>,
-    /// The client on whose behalf a proxy sends the request.
+    /// The gRPC client on whose behalf a proxy sends the request.
     pub(crate) sdk_client: Option<Arc<SdkClient>>,
 }
 
@@ -37,9 +41,9 @@ pub(crate) struct ReceiveRequest {
 pub(crate) enum Start {
     Beginning,
     End,
-    /// Like `End`, but no later than these offsets, indexed by queue id: the queue ends when the consumer started. So a
-    /// late request skips no message that has arrived since.
-    EarlierEnds(Vec<i64>),
+    /// The end offsets that the queues had when the consumer started, indexed by queue id and capped at the current
+    /// ends. Unlike `End`, this does not skip the messages that arrived between the consumer's start and this request.
+    EndsAtConsumerStart(Vec<i64>),
 }
 
 /// The messages delivered for one request.
@@ -48,11 +52,12 @@ pub(crate) struct ReceivedBatch {
     pub(crate) records: Vec<Bytes>,
     /// The queue id, as the client sees it, and the offset of each record. The entries of one queue are adjacent.
     pub(crate) positions: Vec<(i32, i64)>,
-    /// The delivery time, which is part of each receipt handle.
+    /// The delivery time. It is part of each receipt handle, the token with which a consumer acknowledges a message.
     pub(crate) pop_ms: i64,
     /// The number of new messages left in the searched queues.
     pub(crate) remaining: i64,
     pub(crate) is_in_order: bool,
-    /// The log offset up to which the journal must be durable for this delivery to be.
+    /// The broker records each delivery in its journal (metadata records in the commit log). This delivery is durable
+    /// once the commit log is durable up to this offset.
     pub(crate) journal_end: i64,
 }

@@ -1,5 +1,6 @@
-//! The limits on pending (unacknowledged) messages of POP consumers: `maxInFlightPerGroup` for each group, and
-//! `maxInFlight` for the whole broker.
+//! Limits the number of unacknowledged messages, called *pending* or *in flight*, of POP consumers (which acknowledge
+//! each message separately). The setting `maxInFlightPerGroup` applies to each consumer group, and `maxInFlight` to the
+//! whole broker.
 
 use minimq_protocol::header::POLLING_FULL;
 
@@ -9,8 +10,8 @@ use crate::config::BrokerConfig;
 use super::service::ReceiveService;
 
 enum Limit {
-    OfGroup,
-    OfBroker,
+    PerGroup,
+    PerBroker,
 }
 
 impl ReceiveService {
@@ -19,10 +20,10 @@ impl ReceiveService {
         let (group_pending, total_pending) = self.log.tables().in_flight.pending(group);
         std::cmp::min_by_key(
             (
-                Limit::OfGroup,
+                Limit::PerGroup,
                 config.max_in_flight_per_group - group_pending,
             ),
-            (Limit::OfBroker, config.max_in_flight - total_pending),
+            (Limit::PerBroker, config.max_in_flight - total_pending),
             |(_, remaining)| *remaining,
         )
     }
@@ -32,13 +33,14 @@ impl ReceiveService {
         self.nearest_limit(group, config).1
     }
 
+    /// The error for a group that has no remaining capacity. It names the limit that was reached.
     pub(super) fn limit_refusal(&self, group: &str, config: &BrokerConfig) -> Refusal {
         let why = match self.nearest_limit(group, config).0 {
-            Limit::OfGroup => format!(
+            Limit::PerGroup => format!(
                 "group {group} has {} messages that are in flight or wait for their turn in a message group: acknowledge some, or raise maxInFlightPerGroup",
                 config.max_in_flight_per_group
             ),
-            Limit::OfBroker => format!(
+            Limit::PerBroker => format!(
                 "the groups of the broker have {} messages in flight together: acknowledge some, delete unused groups with their offsets, or raise maxInFlight",
                 config.max_in_flight
             ),

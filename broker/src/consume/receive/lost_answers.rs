@@ -1,8 +1,14 @@
-//! Requeues the messages of POP answers that have not reached their consumer. Such a delivery does not count as an
-//! attempt, and its invisible time must not be renewed.
+//! Requeues the messages of POP answers that have not reached their consumer.
 //!
-//! The broker detects a lost answer when the consumer repeats its request's attempt id, or when a proxy disconnects or
-//! hangs before it has forwarded the answer. The broker also withholds an ordered delivery that has not become durable.
+//! In POP consumption, a delivered message stays hidden from the group until it is acknowledged or becomes *due* for
+//! redelivery. The broker may keep renewing this invisible time for a live consumer, the message's *holder*. If the
+//! answer is lost, renewal must stop, and the delivery must not count as an attempt.
+//!
+//! An answer counts as lost if:
+//!
+//! - the consumer retries its request, which the broker recognises by the repeated attempt id;
+//! - a proxy disconnects or hangs before it reports that it has forwarded the answer; or
+//! - the broker withholds an answer with ordered messages, because it could not record their delivery durably.
 
 use super::recent_answers::{Answer, FORWARD_TIMEOUT_MS, MessagePosition, ProxiedAnswer};
 use crate::state::{PendingRun, Step};
@@ -14,18 +20,24 @@ impl GroupWorker {
     /// If an earlier request had this attempt id, its answer was lost: makes those messages due at once.
     pub(super) fn requeue_if_repeated(&mut self, attempt_id: &str) {
         let answers = &mut self.answers.by_attempt_id;
-        let index = answers.iter().position(|(id, _)| id == attempt_id);
+        let index = answers
+            .iter()
+            .position(|(known_id, _)| known_id == attempt_id);
         if let Some((_, answer)) = index.and_then(|index| answers.remove(index)) {
             self.requeue_now(&answer);
         }
     }
 
+    /// Makes the answer's messages due at once, by using their delivery time (`pop_ms`) as the due time.
     pub(super) fn requeue_now(&self, answer: &Answer) {
         self.requeue(answer, answer.pop_ms);
     }
 
-    /// Requeues the answers whose proxy has hung, or was already disconnected at the previous check. The extra check
-    /// lets a last report of forwarding arrive. Also forgets the answers whose messages are all settled.
+    /// Periodic check that requeues the answers whose proxy has hung or disconnected, and forgets those with no
+    /// unsettled message left.
+    ///
+    /// When a proxy has just disconnected, its report that it forwarded an answer may still be queued. So the answer is
+    /// requeued only at the second check that finds the connection closed.
     pub(super) fn requeue_from_lost_proxies(&mut self) {
         let now_ms = self.service.clock.now_ms();
         let mut at_proxies = std::mem::take(&mut self.answers.at_proxies);
@@ -54,27 +66,33 @@ impl GroupWorker {
         &self,
         answer: &Answer,
     ) -> impl Iterator<Item = (MessagePosition, PendingRun)> {
-        answer.positions.iter().filter_map(move |&(id, offset)| {
-            let run =
-                self.with_queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
-            // The broker still renews the message for a consumer (holder 0 means none), or its original invisible time
-            // is unchanged. `pop_ms` identifies the delivery.
-            let is_still_invisible = run.holder != 0 || Some(run.due_ms) == answer.due_ms;
-            (run.delivered_ms == answer.pop_ms && is_still_invisible).then_some(((id, offset), run))
-        })
+        answer
+            .positions
+            .iter()
+            .filter_map(move |&(queue_id, offset)| {
+                let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
+                    queue.pending_at(offset)
+                })??;
+                // The message is still hidden if it has a holder (0 means none) or its due time is unchanged. A delivery
+                // time other than the answer's means that it has been redelivered since.
+                let is_still_invisible = state.holder != 0 || Some(state.due_ms) == answer.due_ms;
+                (state.delivered_ms == answer.pop_ms && is_still_invisible)
+                    .then_some(((queue_id, offset), state))
+            })
     }
 
-    /// Makes an answer's unsettled messages due at `due_ms`, takes back their attempt, and ends their renewal.
+    /// Writes state changes to the log that make an answer's unsettled messages due at `due_ms`, decrement their
+    /// attempt count, and clear their holder.
     fn requeue(&self, answer: &Answer, due_ms: i64) {
         self.plan_and_write(|steps| {
-            for ((id, offset), run) in self.unsettled_messages(answer) {
+            for ((queue_id, offset), state) in self.unsettled_messages(answer) {
                 let step = Step::Delay {
                     offsets: offset..offset + 1,
                     due_ms,
-                    attempts: run.attempts.saturating_sub(1),
+                    attempts: state.attempts.saturating_sub(1),
                     holder: 0,
                 };
-                steps.push(QueueRef::from_wire(id), step);
+                steps.push(QueueRef::from_wire(queue_id), step);
             }
         });
     }

@@ -1,17 +1,20 @@
-//! Serves consumer groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A message that is not
-//! acknowledged within its invisible time is redelivered from its original record: it is not copied, and has no timer
-//! in the log. `state/in_flight.rs` holds the state of the messages in flight.
+//! Serves consumer groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A delivered message is
+//! hidden from its group for an *invisible time*. If it is not acknowledged by then, it is redelivered from its
+//! original commit log record. `state/in_flight.rs` tracks the unacknowledged messages.
 //!
 //! | module | what |
 //! |---|---|
 //! | `worker` | one task for each group and topic, which processes their requests serially |
 //! | `take`, `settle` | a worker's two kinds of work: delivering messages, and acknowledging or delaying them |
-//! | `cursors`, `search`, `delivery` | the phases of `take`: updating the group's cursors, selecting messages, and recording them |
+//! | `cursors`, `search`, `delivery` | the phases of `take`: updating the group's next offset in each queue, selecting messages, and recording their delivery |
 //! | `service`, `mailbox`, `worker_state` | the workers' shared dependencies, job queues and state |
-//! | `exchange`, `settlement`, `connection`, `queue_ref`, `due` | shared types |
-//! | `read`, `archive_loads` | reads queues from the commit log or the archive |
+//! | `exchange`, `settlement` | the request and result types of `take` and of `settle` |
+//! | `connection`, `queue_ref` | identify a consumer, and a queue of the topic or of the retry topic |
+//! | `due` | when an unacknowledged message may be delivered |
+//! | `read`, `archive_loads` | read messages from the commit log, or from long-term storage |
 //! | `directory` | finds workers by group or topic |
-//! | `holders`, `sdk_clients` | liveness of the consumers whose invisible times the broker renews |
+//! | `holders` | tracks the consumers for which the broker extends invisible times while they are alive |
+//! | `sdk_clients` | tracks whether gRPC clients behind a proxy are alive |
 //! | `recent_answers`, `lost_answers` | requeues messages whose answer has not reached the consumer |
 //! | `priorities` | the order of the queues in a topic of type PRIORITY |
 //! | `limits` | how many messages may be in flight |

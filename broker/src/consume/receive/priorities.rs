@@ -1,5 +1,6 @@
-//! Orders the queues that a POP receive searches in a topic of type PRIORITY, where each queue is one priority level. A
-//! redelivered message stays in its queue, and so keeps its priority.
+//! Decides in which order a POP request (a receive with per-message acknowledgement) searches the queues of a topic of
+//! type PRIORITY. Each queue of such a topic is one priority level. A message that POP redelivers stays in its queue,
+//! and so keeps its priority. The request also searches the consumer group's retry topic, whose queues mix priorities.
 
 use std::cmp::Reverse;
 
@@ -12,24 +13,25 @@ use super::due::due_retries;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
-/// A queue of the group's retry topic mixes priorities. It is ranked by the most urgent among this many of its next
-/// messages.
+/// A queue of the retry topic is ranked by the most urgent of its next messages. This limits how many new messages, and
+/// how many that are due for redelivery, are inspected.
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
-    /// Puts the most urgent queue first.
+    /// Sorts the queues by descending urgency. `queue_count` is the topic's number of queues, and so of priority
+    /// levels.
     pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], queue_count: i32) {
-        let ascends = self.service.config.get().priority_order_asc;
+        let higher_is_more_urgent = self.service.config.get().priority_order_asc;
         let urgency = |priority: i32| {
             let queue_id = priority.min(queue_count - 1);
-            if ascends {
+            if higher_is_more_urgent {
                 queue_id
             } else {
                 queue_count - 1 - queue_id
             }
         };
         ids.sort_by_cached_key(|&id| {
-            let highest = match id {
+            let max_urgency = match id {
                 QueueRef::Retry(_) => self
                     .next_priorities(id)
                     .into_iter()
@@ -39,15 +41,15 @@ impl GroupWorker {
                 QueueRef::Topic(priority) => urgency(priority),
             };
             // At equal urgency, retry queues go first, since their messages have waited longer.
-            Reverse((highest, id.is_retry()))
+            Reverse((max_urgency, id.is_retry()))
         });
     }
 
-    /// The priorities of the next new and the next due messages in a queue of the retry topic.
+    /// The priorities of the messages that a queue of the retry topic would deliver next.
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.service.clock.now_ms();
-        // The reads to make, as (offset, count): one for each message that is due again, and one for the new messages
-        // at the group's cursor.
+        // The reads to make, as (offset, count): one for each message that is due for redelivery, and one for the new
+        // messages, which start at `cursor()`. `due_retries` yields runs of consecutive offsets.
         let ranges = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
@@ -65,7 +67,8 @@ impl GroupWorker {
                     .ok()?
             })
             .flat_map(|read| read.messages)
-            // The group's topics share the retry topic, so leave out the retries of other topics.
+            // All topics of the group share the retry topic. Skip the messages of other topics, for which `park_target`
+            // returns `Some`.
             .filter(|message| self.park_target(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
             .collect()

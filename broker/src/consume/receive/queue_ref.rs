@@ -1,5 +1,9 @@
-//! Identifies the queues that a POP worker (the task for one group and topic) reads: those of its topic, and those of
-//! the group's retry topic. Consumers see the retry queues as extra queues of the topic, with high ids.
+//! `QueueRef` identifies a queue that a POP worker (the task for one group and topic) reads: a queue of its topic, or
+//! of the group's retry topic. Consumers see the retry queues as extra queues of the topic, with high ids.
+//!
+//! `PlannedSteps` collects changes (*steps*) to the group's state in these queues, before they are written to
+//! the *journal*, the broker's log of metadata changes. That state has a *cursor*, the offset of the next new message,
+//! and the *pending* messages, which still await acknowledgement.
 
 use crate::state::{MAX_QUEUES, Step, Steps};
 
@@ -35,8 +39,7 @@ impl QueueRef {
     }
 }
 
-/// Changes to the queues' in-flight state that are not written to the journal yet, for the topic and for the retry
-/// topic.
+/// The steps that are not written to the journal yet. Each `Steps` is a list of `(queue id, step)`.
 #[derive(Default)]
 pub(super) struct PlannedSteps {
     pub(super) topic: Steps,
@@ -55,9 +58,10 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// Sorts each queue's `AddPending` steps, which mark messages as pending, before its other steps. The steps may span
-    /// several journal records, and a snapshot or crash between two must not find the cursor past a message that is not
-    /// pending yet.
+    /// Sorts each queue's `AddPending` steps, which mark messages as pending, before its other steps.
+    ///
+    /// The steps may span several journal records, and a crash or a snapshot of the state can fall between two records.
+    /// If the cursor had then moved past a message that was not pending yet, that message would never be redelivered.
     pub(super) fn sort_add_pending_first(&mut self) {
         for steps in [&mut self.topic, &mut self.retry] {
             steps.0.sort_by_key(|(id, step)| match step {

@@ -67,7 +67,7 @@ impl GroupWorker {
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
                 // Record the attempt, and let the worker try again unless the load has taken too long.
-                if self.archive_loads.lock().may_wait((id, offset)) {
+                if self.archive_loads.lock().record_attempt((id, offset)) {
                     return Ok(None);
                 }
                 Err(archive_read_error(archive_timeout_error()).into())
@@ -104,7 +104,7 @@ impl GroupWorker {
 
     /// Waits briefly if the last search has paused for the archive.
     pub(super) async fn wait_for_archive(&self) {
-        let Some((id, offset)) = self.archive_loads.lock().take_awaited() else {
+        let Some((id, offset)) = self.archive_loads.lock().take_next_to_await() else {
             return;
         };
         let (topic, queue_id) = self.topic_and_queue_id(id);

@@ -1,5 +1,6 @@
-//! Tracks the liveness of SDK clients that consume through a proxy, by counting their calls. A load balancer may route
-//! each call through a different proxy, so no single connection shows whether a client is alive.
+//! Tracks the liveness of SDK clients (RocketMQ 5.x gRPC clients, which reach the broker through a proxy) by counting
+//! their calls. A load balancer may route each call through a different proxy, so no single connection shows whether a
+//! client is alive.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,21 +16,23 @@ type Table = Mutex<HashMap<u64, Weak<SdkClient>>>;
 
 /// A client that waits for messages or holds unacknowledged ones.
 pub(crate) struct SdkClient {
+    /// A broker-assigned number that identifies this client as the holder of unacknowledged messages.
     pub(super) number: u64,
     /// The number of calls seen. The client counts as alive while this grows.
     pub(super) calls: AtomicU64,
-    key: u64,
+    identity_hash: u64,
     table: Arc<Table>,
 }
 
 impl Drop for SdkClient {
     fn drop(&mut self) {
         let mut table = self.table.lock();
+        // The same identity may have registered again in the meantime, so remove the entry only if it is dead.
         if table
-            .get(&self.key)
+            .get(&self.identity_hash)
             .is_some_and(|known| known.strong_count() == 0)
         {
-            table.remove(&self.key);
+            table.remove(&self.identity_hash);
         }
     }
 }
@@ -45,8 +48,8 @@ pub(crate) struct SdkClients {
 impl SdkClients {
     /// Counts a call and returns the client, if it is registered.
     pub(crate) fn record_call(&self, identity: SdkIdentity<'_>) -> Option<Arc<SdkClient>> {
-        let key = self.hasher.hash_one(identity);
-        let client = self.table.lock().get(&key)?.upgrade()?;
+        let identity_hash = self.hasher.hash_one(identity);
+        let client = self.table.lock().get(&identity_hash)?.upgrade()?;
         client.calls.fetch_add(1, Ordering::Relaxed);
         Some(client)
     }
@@ -54,19 +57,19 @@ impl SdkClients {
     /// Counts a call, or registers the client if it is new. It stays registered for as long as the returned `Arc` is
     /// kept.
     pub(crate) fn get_or_register(&self, identity: SdkIdentity<'_>) -> Arc<SdkClient> {
-        let key = self.hasher.hash_one(identity);
+        let identity_hash = self.hasher.hash_one(identity);
         let mut table = self.table.lock();
-        if let Some(client) = table.get(&key).and_then(Weak::upgrade) {
+        if let Some(client) = table.get(&identity_hash).and_then(Weak::upgrade) {
             client.calls.fetch_add(1, Ordering::Relaxed);
             return client;
         }
         let client = Arc::new(SdkClient {
             number: self.next_number.fetch_add(1, Ordering::Relaxed),
             calls: AtomicU64::new(0),
-            key,
+            identity_hash,
             table: self.table.clone(),
         });
-        table.insert(key, Arc::downgrade(&client));
+        table.insert(identity_hash, Arc::downgrade(&client));
         client
     }
 }

@@ -1,5 +1,5 @@
-//! The service for POP consumers, which receive and acknowledge single messages. It holds the dependencies that its
-//! worker tasks, one for each group and topic, share.
+//! The service for POP consumers, which own no queues and acknowledge each message individually. It runs one worker
+//! task for each pair of group and topic. This file only declares the dependencies that those tasks share.
 
 use std::sync::Arc;
 
@@ -27,17 +27,24 @@ pub(crate) struct ReceiveService {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,
+    /// Records state changes in the commit log, and waits for their durability.
     pub(crate) log: Arc<Log>,
+    /// Reads old messages from long-term storage.
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
+    /// The groups' committed offsets.
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) delay_levels: DelayLevels,
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
+    /// Creates and changes topics and groups.
     pub(crate) metadata: Arc<Metadata>,
+    /// Decides where a group starts or resumes in each queue.
     pub(crate) positions: Arc<Positions>,
+    /// Stores failed messages for a retry or as dead letters.
     pub(crate) retries: Arc<Retries>,
+    /// Server-side message filters.
     pub(crate) filters: Arc<Filters>,
     pub(crate) stopping: CancellationToken,
     pub(crate) quotas: Arc<Quotas>,

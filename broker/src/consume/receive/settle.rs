@@ -102,7 +102,9 @@ impl GroupWorker {
                         }
                         steps.push(queue_ref, step);
                     }
-                    ReceiptStatus::Current(_) | ReceiptStatus::Ended => settled.ended += 1,
+                    ReceiptStatus::Current(_) | ReceiptStatus::Ended => {
+                        settled.already_finished += 1
+                    }
                     ReceiptStatus::Stale => settled.stale += 1,
                     ReceiptStatus::Unknown => settled.unknown += 1,
                 }

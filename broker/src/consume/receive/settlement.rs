@@ -1,5 +1,6 @@
-//! The types for settling messages that a POP consumer has received: acknowledging them, changing their invisible time,
-//! or reporting a failure.
+//! The types for *settling* messages that a POP consumer has received: acknowledging them, changing their invisible
+//! time, or reporting a failure. In POP mode, the broker hides a delivered message from the group for its *invisible
+//! time*, and then redelivers it unless it was acknowledged.
 
 use tokio::sync::oneshot;
 
@@ -28,6 +29,7 @@ pub(crate) enum Settlement {
         ms: Option<i64>,
         /// The retry limit, or `None` to use the group's.
         max_retries: Option<i32>,
+        /// The consumer's description of the failure.
         why: Option<String>,
     },
 }
@@ -35,31 +37,34 @@ pub(crate) enum Settlement {
 /// The result of a settle request.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SettleResult {
-    /// The log offset up to which the journal must be durable for this result to be.
+    /// The commit log offset at which the settlement's journal records (the broker's metadata records) end. The
+    /// settlement is durable once the log is durable up to this offset.
     pub(crate) journal_end: i64,
-    /// The number of handles whose message was already finished.
-    pub(crate) ended: usize,
+    /// The number of handles whose message needs no more delivery, for example because it was already acknowledged.
+    pub(crate) already_finished: usize,
     /// The number of handles that are not from their message's current delivery.
     pub(crate) stale: usize,
     /// The number of handles that match no known delivery.
     pub(crate) unknown: usize,
-    /// The times for the new receipt handle of a delayed message.
+    /// After `Settlement::Delay`: the times for the message's new receipt handle.
     pub(crate) renewed: RenewedTimes,
 }
 
-/// The times in a renewed receipt handle. It keeps the original delivery time, which distinguishes it from the handles
-/// of other deliveries. Clients add both times to learn when the message becomes visible again.
+/// The times in a renewed receipt handle. The message becomes visible again at `pop_ms + invisible_ms`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct RenewedTimes {
+    /// The original delivery time. A renewal keeps it, because it identifies the delivery.
     pub(crate) pop_ms: i64,
+    /// The invisible time, counted from `pop_ms` rather than from the renewal.
     pub(crate) invisible_ms: i64,
 }
 
 impl SettleResult {
+    /// Merges in the result for further handles. Only the last result's `renewed` is kept.
     pub(crate) fn add(&mut self, other: Self) {
         self.journal_end = self.journal_end.max(other.journal_end);
         self.renewed = other.renewed;
-        self.ended += other.ended;
+        self.already_finished += other.already_finished;
         self.stale += other.stale;
         self.unknown += other.unknown;
     }

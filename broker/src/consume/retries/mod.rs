@@ -1,5 +1,8 @@
-//! Stores copies of messages that a consumer group has failed to process. `send_back` writes them to the group's retry
-//! or dead-letter topic, `dead_letters` replays and discards dead letters, and `recent_letters` deduplicates them.
+//! Handles messages that a consumer group has failed to process.
+//!
+//! - `send_back`: copies a failed message to the group's retry topic or dead-letter topic.
+//! - `dead_letters`: replays or discards dead letters at an operator's request.
+//! - `recent_letters`: caches each group's latest dead letters, so that a message is not dead-lettered twice.
 
 mod dead_letters;
 mod recent_letters;
@@ -26,9 +29,11 @@ pub(crate) use send_back::{Attempts, SendBack};
 /// The service for retries and dead letters.
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,
+    /// This broker's names and addresses.
     pub(crate) identity: Arc<Identity>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
+    /// Reads messages from the archive (tiered storage) after they have left the commit log.
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
@@ -37,8 +42,9 @@ pub(crate) struct Retries {
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// Held while dead letters are replayed or discarded, or one queue is moved, so that two operators do not copy the
-    /// same message.
+    /// Held while an operator replays or discards dead letters, or moves a group's offset in a queue (which can
+    /// dead-letter the skipped message). Keeps concurrent requests from copying the same message. The rank is the
+    /// mutex's position in the lock order.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     pub(crate) recent_letters: RecentLetters,
 }
