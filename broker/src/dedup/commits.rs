@@ -1,7 +1,11 @@
-//! Deduplicates transactional messages at commit time. If a producer retries a transactional send, each attempt stores
-//! its own half (prepared) message: with a shared one, the rollback of one attempt would cancel the commit of another.
-//! The first commit stores the message and ends the duplicate transactions. They are found through the topic's window,
-//! an in-memory index from message hash to log offset.
+//! Deduplicates transactional messages at commit time.
+//!
+//! If a producer retries a transactional send, each attempt stores its own half (prepared) message. The attempts cannot
+//! share one, because the rollback of one attempt would then cancel the commit of another. Instead, the first commit
+//! stores the message and ends the duplicate transactions.
+//!
+//! Duplicates are found through the topic's *window*: an in-memory index of its recent messages, from hash to commit
+//! log offset.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
@@ -15,8 +19,11 @@ use super::append::MAX_COMPARED;
 use super::identity::{Identity, as_appended};
 use super::window::Entry;
 
-/// The deduplication identity of a half message. A transaction check stores a copy of the half message, which the
-/// producer may commit. Clearing the offset that marks a copy gives it the original's identity.
+/// Returns the identity of a half message: the values that are compared to detect duplicates.
+///
+/// When the broker asks a producer about an open transaction, it stores a copy of the half message, and the producer
+/// may commit that copy. Copies are marked by `prepared_transaction_offset`, so that field is cleared to give a copy
+/// the identity of its original.
 fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     Identity::from_message(&AppendMessage {
         prepared_transaction_offset: 0,
@@ -29,8 +36,9 @@ impl CommitDedup for Dedup {
         let window_ms = self.window_ms_of(topic)?;
         let identity = identity_of(half)?;
         let hash = identity.hash(&self.hasher);
-        let mut matches = Vec::new();
-        // A commit does not wait for the window to load, since RocketMQ's producers would not see a refusal.
+        let mut candidate_offsets = Vec::new();
+        // If the window is still loading, commit without deduplication. Refusing the commit would not make the producer
+        // retry, since RocketMQ's producers do not wait for the answer to a commit.
         if let Some(window) = self
             .windows
             .lock()
@@ -40,15 +48,17 @@ impl CommitDedup for Dedup {
             let others = window
                 .find(hash)
                 .filter(|log_offset| *log_offset != half.physical_offset());
-            matches.extend(others.take(MAX_COMPARED));
+            candidate_offsets.extend(others.take(MAX_COMPARED));
         }
         let mut duplicates = DuplicateTransactions::default();
-        for log_offset in matches {
+        for log_offset in candidate_offsets {
             match may_block(|| self.same_message_at(identity, log_offset)) {
                 Some(record) if record.topic() == TRANS_HALF_TOPIC => {
                     duplicates.halves.push(record)
                 }
                 Some(record) => {
+                    // The same message was committed before. That counts if it is still retained and at most
+                    // `window_ms` old.
                     duplicates.has_committed |= self.can_be_first_copy(&record, window_ms)
                 }
                 None => {}
