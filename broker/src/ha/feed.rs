@@ -31,7 +31,7 @@ use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
 use super::join::JoinError;
 use super::plain::{BadOffset, LogState, OffsetDecoder};
-use super::slave_access::{may_copy, wait_until_revoked};
+use super::slave_access::{may_replicate, wait_until_revoked};
 use super::users::UserSender;
 use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
@@ -224,7 +224,7 @@ impl Replication {
                 }
             }
             None => {
-                if !may_copy(self.access.as_deref(), peer.ip(), None) {
+                if !may_replicate(self.access.as_deref(), peer.ip(), None) {
                     return Err(FeedError::NotAllowed);
                 }
                 let at = plain::start_offset(requested, self.log_state(peer))?;

@@ -210,7 +210,7 @@ impl Replication {
                 }
                 // Pass the state on, unless it makes this broker master while it lacks the ACL users of its set.
                 if let Some(committed) = parse_committed_state(header)
-                    && self.check_users_for(&committed)
+                    && self.admit_election_result(&committed)
                 {
                     self.role.post(Event::Committed(committed));
                 }

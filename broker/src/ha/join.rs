@@ -20,7 +20,7 @@ use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
 };
 use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
-use super::slave_access::{SlaveAccount, may_copy};
+use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
 
 /// How long a slave waits for the master's greeting. A mini-MQ master sends it at once, and a RocketMQ 4.9.8 master
@@ -267,7 +267,7 @@ impl Replication {
         join: &Join,
         account: &SlaveAccount,
     ) -> Result<(), String> {
-        if !may_copy(self.access.as_deref(), peer.ip(), Some(account)) {
+        if !may_replicate(self.access.as_deref(), peer.ip(), Some(account)) {
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
                  accessKey and secretKey on the slave (with ACL 2.0, innerClientAuthenticationCredentials), or add {} to globalWhiteRemoteAddresses on the master",

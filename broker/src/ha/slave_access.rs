@@ -22,8 +22,9 @@ impl SlaveAccount {
     }
 }
 
-/// Whether the slave may copy the log. A refusal goes to the audit log. `account` is `None` for a RocketMQ slave.
-pub(super) fn may_copy(
+/// Whether the slave may replicate the commit log. A refusal goes to the audit log. `access` is `None` if access
+/// control is off. `account` is `None` for an Apache RocketMQ slave, which presents no credentials.
+pub(super) fn may_replicate(
     access: Option<&AccessControl>,
     address: IpAddr,
     account: Option<&SlaveAccount>,
@@ -46,5 +47,5 @@ pub(super) async fn wait_until_revoked(
     let Some(mut changes) = access.map(AccessControl::changes) else {
         return std::future::pending().await;
     };
-    while may_copy(access, address, account) && changes.changed().await.is_ok() {}
+    while may_replicate(access, address, account) && changes.changed().await.is_ok() {}
 }

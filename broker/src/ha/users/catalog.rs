@@ -10,46 +10,53 @@ use minimq_protocol::internal::catalog::content::Content;
 use super::ReplicatedUsers;
 
 impl ReplicatedUsers {
-    /// Whether the active users are exactly those that were last applied from a catalog.
+    /// Whether the active users (those that access control enforces now) are exactly those that were last applied from
+    /// a catalog.
     pub(crate) fn match_catalog(&self) -> bool {
         let active = Arc::downgrade(&self.active());
         self.state.lock().applied_from_catalog.ptr_eq(&active)
     }
 
-    /// Activates the catalog's users. A password that was edited in the local file stays until it is proposed to the
-    /// catalog. Blocks on disk I/O.
+    /// Activates the catalog's users, but keeps passwords that an operator has edited in `users.json` until the broker
+    /// has submitted them to the catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
         // Reload `users.json` if it was edited.
         self.control.poll();
-        let local = self.active();
+        let local_users = self.active();
         // The catalog revision that the local users came from. `None`, which sorts lowest, if they are not from this
         // catalog.
-        let revision = local.revision_in(&catalog.version.id);
-        if let Some(revision) = revision.filter(|revision| *revision > catalog.version.revision) {
+        let local_revision = local_users.revision_in(&catalog.version.id);
+        if let Some(revision) =
+            local_revision.filter(|revision| *revision > catalog.version.revision)
+        {
             return Err(format!(
                 "the users are of revision {revision}, which the name servers have lost: rebuild the catalog with `mqadmin cluster init`"
             ));
         }
-        let catalog_is_newer = revision < CatalogUsers::last_change(catalog);
-        if !catalog_is_newer && state.applied_from_catalog.ptr_eq(&Arc::downgrade(&local)) {
+        let catalog_is_newer = local_revision < CatalogUsers::last_change(catalog);
+        if !catalog_is_newer
+            && state
+                .applied_from_catalog
+                .ptr_eq(&Arc::downgrade(&local_users))
+        {
             return Ok(());
         }
         let CatalogUsers {
             mut users,
             decode_error,
         } = CatalogUsers::of(catalog);
-        users.take_edited_passwords(&local, catalog);
-        let has_edits = users.are_edited();
+        users.take_edited_passwords(&local_users, catalog);
+        let has_edited_passwords = users.are_edited();
         let is_file_invalid = self.control.trouble().is_some();
-        // Rewrite the file if it is outdated or invalid, or differs in its users or in whether they count as edited.
-        // Local changes are first saved in a copy (quarantined).
+        // Rewrite `users.json` if it is outdated or invalid, or if its users or its "edited by hand" status would
+        // change. If that could lose local changes, `quarantine` first saves a copy of the file.
         if catalog_is_newer
             || is_file_invalid
-            || !local.has_same_users(&users)
-            || local.are_edited() != has_edits
+            || !local_users.has_same_users(&users)
+            || local_users.are_edited() != has_edited_passwords
         {
-            if self.may_have_local_changes(&local, &users, catalog)
+            if self.may_have_local_changes(&local_users, &users, catalog)
                 && let Err(error) = self.files.quarantine(&users)
             {
                 // Continue anyway: revoking access must not wait for disk space.
@@ -64,21 +71,23 @@ impl ReplicatedUsers {
         }
         let active = self.active();
         // Remember an exact match with the catalog, so that the next call can return early.
-        if decode_error.is_none() && !has_edits && active.has_same_users(&users) {
+        if decode_error.is_none() && !has_edited_passwords && active.has_same_users(&users) {
             state.applied_from_catalog = Arc::downgrade(&active);
         }
         drop(state);
-        // Record a revision, so that a start without `users.json` does not create the configured users again.
+        // Called for its side effect: it saves a revision number for the users. If `users.json` is missing at a later
+        // start, that number keeps the broker from creating the initial users of its configuration again.
         self.snapshot();
         decode_error.map_or(Ok(()), Err)
     }
 
-    /// Whether `users.json`, whose users are `local`, may have changes that the catalog never had: it is invalid, was
-    /// edited, or is not from this catalog and has operator-created users that `new` lacks.
+    /// Whether replacing the `local` users of `users.json` with `new` could lose changes that the catalog never had.
+    /// That is so if the file is invalid, if it was edited and differs from `new`, or if it is not from this catalog
+    /// and has operator-created users that `new` lacks.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
-        let is_foreign = local.revision_in(&catalog.version.id).is_none();
+        let is_not_from_catalog = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()
             || local.are_edited() && !local.has_same_users(new)
-            || is_foreign && local.has_created_users_beyond(new)
+            || is_not_from_catalog && local.has_created_users_beyond(new)
     }
 }

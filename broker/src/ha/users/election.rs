@@ -8,18 +8,20 @@ use crate::base::may_block;
 use crate::ha::Replication;
 use crate::ha::role::CommittedSetState;
 
+/// The epoch (term) of a set's first master.
 const FIRST_EPOCH: i64 = 1;
 
 impl Replication {
+    /// Whether this broker has the users that it needs to become master. Always true if users are not replicated.
     pub(in crate::ha) fn has_users_to_lead(&self) -> bool {
         self.users.as_ref().is_none_or(|users| {
             users.missing_file_problem().is_none() && self.election_blocker().is_none()
         })
     }
 
-    /// Records from the name servers' committed state whether the set has had a master. Returns false if that state
-    /// must be ignored, because it elects this broker although it lacks the users.
-    pub(in crate::ha) fn check_users_for(&self, committed: &CommittedSetState) -> bool {
+    /// Examines the election result that the name servers have committed, and records whether the set has had a master.
+    /// Returns false if the result must be ignored, because it elects this broker although it lacks the users.
+    pub(in crate::ha) fn admit_election_result(&self, committed: &CommittedSetState) -> bool {
         let Some(users) = self.users.as_ref().filter(|_| self.is_new_slave()) else {
             return true;
         };
@@ -28,8 +30,9 @@ impl Replication {
             .as_ref()
             .is_some_and(|(id, _)| *id == self.identity.id);
         if committed.epoch == FIRST_EPOCH && committed.in_sync.iter().eq([&self.identity.id]) {
-            // This broker is the set's first master, so its users are those of the set. `snapshot` saves a revision for
-            // them, so that it no longer counts as new, even if it restarts with an empty log.
+            // This broker is the set's first master, so its users are those of the set. `snapshot` is called for its
+            // side effect: it saves a revision number for the users to disk. With a saved revision, this broker no
+            // longer counts as new, even if it restarts with an empty log.
             may_block(|| users.snapshot());
         } else if committed.epoch >= FIRST_EPOCH
             && !users.set_had_master.swap(true, Ordering::Relaxed)
@@ -41,17 +44,19 @@ impl Replication {
         !is_elected || self.election_blocker().is_none()
     }
 
-    /// Why this broker must not be elected, if so. The first master of a set is exempt, since it has no broker to get
-    /// users from.
+    /// The reason why the name servers must not elect this broker, or `None` if they may. A set's first master is never
+    /// blocked, since there is no broker to get users from.
     pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
         had_master.then(|| self.promotion_blocker())?
     }
 
-    /// Why this broker must not replace a master, even with `--force`: it has only the users from its configuration.
+    /// The reason why this broker must not replace a master, even if an operator forces the promotion. `Some` if it is
+    /// new and has only the users from its configuration.
     pub(in crate::ha) fn promotion_blocker(&self) -> Option<String> {
         let users = self.users.as_ref().filter(|_| self.is_new_slave())?;
-        // In a store of an earlier release with an empty log, the epochs are the only sign that it belongs to the set.
+        // An earlier release saved no revision of the users, so a long-standing member with an empty log can look new.
+        // Master epochs recorded in its store show that it already belongs to the set.
         let has_epochs = self
             .store
             .log_store()

@@ -1,5 +1,5 @@
 //! A file lock that keeps a slave from sharing the folder of `users.json` (the ACL users) with another broker. A slave
-//! reverts every edit of that file to its master's users, so it would undo the other broker's changes.
+//! keeps that file equal to its master's, so it would overwrite any change that the other broker made.
 
 use std::fs::{File, TryLockError};
 
@@ -20,14 +20,14 @@ impl UsersFolderLock {
             return Ok(None);
         }
         let folder = users_folder(config);
-        let open = |()| {
+        let open_lock_file = |()| {
             File::options()
                 .read(true)
                 .append(true)
                 .create(true)
                 .open(folder.join(LOCK_FILE))
         };
-        let Ok(file) = create_private_folder(&folder).and_then(open) else {
+        let Ok(file) = create_private_folder(&folder).and_then(open_lock_file) else {
             return Ok(None);
         };
         let locked = if config.is_slave() {
@@ -49,7 +49,8 @@ impl UsersFolderLock {
 
 impl Drop for UsersFolderLock {
     fn drop(&mut self) {
-        // Closing is not enough while a child process that is being started has the descriptor too.
+        // Unlock explicitly. A child process holds a copy of the descriptor between fork and exec, and closing ours
+        // would not release the lock during that time.
         let _ = self.0.unlock();
     }
 }
