@@ -17,7 +17,7 @@ use crate::selector::PullFilter;
 use crate::selector::stored_bits::PullMatcher;
 use crate::services::Broker;
 
-/// Time budget of `read_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.
+/// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.
 const TIMEOUT: Duration = Duration::from_millis(800);
 /// If more queues than this lag in total, each measurement gets an equal share of this number, and reads only its
 /// queues with the largest lag.
@@ -26,7 +26,7 @@ const MAX_QUEUES_READ: usize = 10_000;
 const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Fills in `age_ms` of the measurements that have a lag.
-pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
+pub(crate) fn fill_oldest_message_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
     let deadline = Instant::now() + TIMEOUT;
     let mut lagging = Vec::from_iter(
         measurements

@@ -13,7 +13,7 @@ use crate::selector::PullFilter;
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
-pub(crate) use age::read_ages;
+pub(crate) use age::fill_oldest_message_ages;
 
 /// Topics a group consumes: those it has offsets for, those its members subscribe now, and its retry topic if messages wait there.
 pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
@@ -31,7 +31,7 @@ pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> boo
 }
 
 /// Whether the group is offline, and had unsubscribed from `topic` while it was last online.
-pub(crate) fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
+pub(crate) fn is_offline_and_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.subscribes(group, topic).is_none()
         && broker.positions.has_unsubscribed(group, topic)
 }
@@ -45,7 +45,7 @@ pub(crate) struct Measurement<'g> {
     pub(crate) messages: i64,
     /// Recent arrival and consumption, from the lag history.
     pub(crate) flow: Option<Flow>,
-    /// The age of the oldest waiting message, once [`read_ages`] has found it.
+    /// The age of the oldest waiting message, once [`fill_oldest_message_ages`] has found it.
     pub(crate) age_ms: Option<i64>,
     /// The backlog of each queue that has a lag.
     backlogs: Vec<Backlog>,

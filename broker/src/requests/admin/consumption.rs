@@ -18,7 +18,7 @@ use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 
 use crate::base::Refusal;
 use crate::consume::positions::GroupQueue;
-use crate::lag::{has_unsubscribed, topics_of, was_dropped};
+use crate::lag::{has_unsubscribed, is_offline_and_unsubscribed, topics_of};
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
@@ -46,7 +46,7 @@ fn add_progress(
 ) {
     // Messages that are deleted before a group has consumed them count as lost, unless the group no longer subscribes
     // to the topic.
-    let counts_losses = !was_dropped(broker, group, topic);
+    let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
         // The backlog below excludes deleted messages, so update the count of lost messages first.
         if counts_losses {
@@ -93,8 +93,8 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         };
         // On request, omit the topics that the group is recorded as having stopped subscribing to. Always omit those to
         // which its online members do not subscribe.
-        let is_dropped_and_excluded =
-            request.ext.contains(WITHOUT_DROPPED_FIELD) && was_dropped(broker, group, &topic);
+        let is_dropped_and_excluded = request.ext.contains(WITHOUT_DROPPED_FIELD)
+            && is_offline_and_unsubscribed(broker, group, &topic);
         if is_dropped_and_excluded
             || has_unsubscribed(broker, group, &topic)
             || !rights.sees_group_in_topic(group, &topic)

@@ -8,7 +8,7 @@ use minimq_protocol::Command;
 use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport, TopicLag};
 
 use crate::base::Refusal;
-use crate::lag::{Measurement, read_ages, topics_of, was_dropped};
+use crate::lag::{Measurement, fill_oldest_message_ages, is_offline_and_unsubscribed, topics_of};
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
@@ -44,7 +44,7 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
             .collect();
         report.groups.insert(name.to_owned(), group);
     }
-    read_ages(broker, &mut measurements);
+    fill_oldest_message_ages(broker, &mut measurements);
     for measured in measurements {
         let lag = topic_lag(broker, &measured);
         if let Some(group) = report.groups.get_mut(measured.group) {
@@ -63,7 +63,7 @@ fn topic_lag(broker: &Broker, measured: &Measurement<'_>) -> TopicLag {
     lag.delivery_rate = broker.stats.group_tps(topic, group);
     lag.flow = measured.flow;
     lag.has_deployed_filter = broker.deployed.attached(group, topic).is_some();
-    lag.is_unsubscribed = was_dropped(broker, group, topic);
+    lag.is_unsubscribed = is_offline_and_unsubscribed(broker, group, topic);
     lag.messages = measured.messages;
     lag.queues = measured.queues;
     lag.time_ms = measured.age_ms;
