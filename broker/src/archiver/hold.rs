@@ -264,7 +264,10 @@ impl Archiver {
 
     /// Records and returns whether retaining the log from `from` keeps the cleaner from deleting a file.
     fn update_cleaner_blocked(&self, from: i64) -> bool {
-        let is_blocked = self.log.wants_to_delete().is_some_and(|below| from < below);
+        let is_blocked = self
+            .log
+            .local_deletion_offset()
+            .is_some_and(|below| from < below);
         let blocked = &mut self.state.lock().cleaner_blocked;
         blocked.take_if(|(at, _)| !is_blocked || *at != from);
         if is_blocked {
@@ -285,7 +288,7 @@ impl Archiver {
                 || internal::no_space_reason(&self.store).is_some()
         };
         if self.problem().is_none()
-            || self.log.wants_to_delete() < Some(oldest_file_end)
+            || self.log.local_deletion_offset() < Some(oldest_file_end)
             || !is_full()
         {
             return Ok(0);

@@ -53,7 +53,7 @@ impl Archiver {
         let problem = self.problem();
         let due_bytes = self
             .log
-            .wants_to_delete()
+            .local_deletion_offset()
             .map(|below| below - self.store.log().min_offset().get());
         let state = self.state.lock();
         ArchiveStatus {

@@ -100,8 +100,8 @@ impl Archiver {
         // compares lowest.
         let blocks_cleaner = self
             .log
-            .wants_to_delete()
-            .max(self.log.slave_wants_to_delete())
+            .local_deletion_offset()
+            .max(self.log.slave_deletion_offset())
             > Some(backlog.first_log_offset);
         let is_full = backlog.bytes >= config.archive.segment_bytes.0;
         let is_unthrottled = uploads

@@ -446,7 +446,7 @@ impl<'b> CopySession<'b> {
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.replication.role.grant_lease(self.lease);
         }
-        let wants_to_delete = self.replication.log.wants_to_delete().unwrap_or(0);
+        let wants_to_delete = self.replication.log.local_deletion_offset().unwrap_or(0);
         self.protocol
             .acknowledge(stream, end, wants_to_delete)
             .await?;

@@ -10,16 +10,18 @@ use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Item, OffsetTable, Table};
 
-/// Merges the exported files into the tables. Returns a line for the operator about each restored or removed item.
-pub(crate) fn complete_from_exports(
+/// Merges the exported files into the broker's in-memory metadata tables. Returns a line for the operator about each
+/// restored or removed item.
+pub(crate) fn restore_from_exports(
     journal: &Journal<StoreLog>,
 ) -> Result<Vec<String>, AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    let mut lines = complete_table(exports, TOPICS, &tables.topics)?;
-    lines.extend(complete_table(exports, GROUPS, &tables.groups)?);
-    // Prefer the exported offsets: they were valid at some time, so they skip no message. An offset in the journal may
-    // predate a reset whose record is lost.
+    let mut report_lines = merge_exported_table(exports, TOPICS, &tables.topics)?;
+    report_lines.extend(merge_exported_table(exports, GROUPS, &tables.groups)?);
+    // The exported consumer offsets overwrite the journal's. A lost record may have reset a group to an earlier offset,
+    // and the journal's older, higher offset would then skip messages. The exported offsets were really in effect at
+    // the time of the export.
     let exported = read_saved(
         &exports.path(OFFSETS),
         decode_table::<ConsumerOffsetWrapper>,
@@ -30,42 +32,44 @@ pub(crate) fn complete_from_exports(
             .offsets
             .set_persisted(&group, &topic, &queues.into_iter().collect::<Vec<_>>());
         if before != tables.offsets.queues(&group, &topic) {
-            lines.push(format!(
+            report_lines.push(format!(
                 "the offsets of group {group} in topic {topic} are restored from {OFFSETS}"
             ));
         }
     }
+    // Advance each delay level's delivery offset to at least the exported one, so that delayed messages are not
+    // delivered again.
     let delays = read_saved(&exports.path(DELAYS), DelayOffsetWrapper::from_json)?;
-    for (level, next) in delays.unwrap_or_default().offset_table {
-        tables.delay.raise(level, next);
+    for (level, next_offset) in delays.unwrap_or_default().offset_table {
+        tables.delay.raise(level, next_offset);
     }
-    Ok(lines)
+    Ok(report_lines)
 }
 
 /// Merges one file into its table. A file that is at least as new as the table replaces it; an older file only adds
 /// missing items.
-fn complete_table<V: Item>(
+fn merge_exported_table<V: Item>(
     exports: &Exports,
     file: &str,
     table: &Table<V>,
 ) -> Result<Vec<String>, AtomicFileError> {
-    let Some((version, mut items)) = read_saved(&exports.path(file), V::read)? else {
+    let Some((exported_version, mut items)) = read_saved(&exports.path(file), V::read)? else {
         return Ok(Vec::new());
     };
     let (current_version, current) = table.entries();
     let added = items.keys().filter(|name| !current.contains_key(*name));
-    let mut lines: Vec<String> = added
+    let mut report_lines: Vec<String> = added
         .map(|name| format!("{name} is restored from {file}"))
         .collect();
-    if version.counter >= current_version.counter {
+    if exported_version.counter >= current_version.counter {
         let removed = current.keys().filter(|name| !items.contains_key(*name));
-        lines.extend(
+        report_lines.extend(
             removed.map(|name| format!("{name} is removed, because {file} does not have it")),
         );
-        table.replace(version, items);
+        table.replace(exported_version, items);
     } else {
         items.extend(current);
         table.replace(current_version, items);
     }
-    Ok(lines)
+    Ok(report_lines)
 }

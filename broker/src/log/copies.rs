@@ -1,6 +1,8 @@
 //! Appends copies of waiting (delayed, timed or transactional) messages to the commit log, to deliver them or to move
-//! them out of an old file. Each copy names its original (its `Origin`), from which the metadata journal learns that
-//! the original is done.
+//! them out of an old file. Until it is copied, a waiting message *pins* its log file: the file cannot be deleted.
+//!
+//! Each copy carries an `Origin` that identifies its original. From that, the journal (the broker's record of metadata
+//! changes) learns that the original no longer waits.
 
 use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
 
@@ -17,7 +19,8 @@ pub(crate) enum DiskAllowance {
     AsForSends,
     /// The limit may be exceeded, since the message pins its log file until it is copied.
     AboveLimit,
-    /// The reserved space may be used too: the message pins the oldest file, which is to be deleted.
+    /// Even the disk space that the store keeps in reserve may be used, since the message pins the oldest file, which
+    /// is due for deletion.
     Reserve,
 }
 
@@ -28,34 +31,39 @@ impl Log {
         self.journal.writer()
     }
 
-    /// Appends the copies atomically, and records that their originals are done.
+    /// Appends the copies atomically, under the disk limit for sends. The caller must set `joins_previous` on all but
+    /// the first, which makes the store write all or none.
     pub(crate) fn append_copies(
         &self,
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         debug_assert!(copies.iter().skip(1).all(|copy| copy.joins_previous));
-        self.append_copies_as(DiskAllowance::AsForSends, writer, copies)
+        self.append_copies_with_allowance(DiskAllowance::AsForSends, writer, copies)
     }
 
-    /// As [`Log::append_copies`], but each copy may be stored without the others.
-    pub(crate) fn append_copies_as(
+    /// Appends the copies under the disk limit of `allowance`, and records for each stored copy that its original no
+    /// longer waits. Copies that are not linked by `joins_previous` succeed or fail independently.
+    pub(crate) fn append_copies_with_allowance(
         &self,
         allowance: DiskAllowance,
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
+        // Make sure that the journal has a marker from which crash recovery will find these copies.
         writer.before_copies()?;
         // The store chooses the disk limit by the author. `Timer` may exceed the limit for producers.
         let author = match allowance {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // Only the holder of the writer appends copies, so no other append gets the reserve.
+        // This flag is store-wide. It cannot affect other copies, because appending them requires `writer`, which is
+        // held here.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };
+            // A copy carries its encoded `Origin` in the record field `prepared_transaction_offset`.
             let origin = Origin::decode(copy.prepared_transaction_offset);
             writer.record_progress(
                 origin.and_then(|origin| {

@@ -129,8 +129,8 @@ impl Log {
         // Write a new snapshot if the current one lies in log files that this broker or a slave wants to delete. If
         // only the archive or a delayed message keeps those files, a new snapshot would free nothing.
         let blocks_retention = self
-            .wants_to_delete()
-            .max(self.slave_wants_to_delete())
+            .local_deletion_offset()
+            .max(self.slave_deletion_offset())
             .is_some_and(|below| writer.has_snapshot_below(below))
             || self.will_soon_block_retention(writer);
         self.snapshot_requested.load(Ordering::Acquire)

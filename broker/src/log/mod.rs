@@ -53,12 +53,12 @@ use journal::{Journal, StoreLog, Writer};
 use slaves::Slaves;
 
 pub(crate) use catch_up::{CatalogCatchUp, Phase};
-pub(crate) use complete::complete_from_exports;
+pub(crate) use complete::restore_from_exports;
 pub(crate) use copies::DiskAllowance;
 pub(crate) use durable::{Durability, DurabilityWait, PendingChange, WaitOutcome};
 pub(crate) use expiry_clock::ExpiryClock;
 pub(crate) use import::import_files;
-pub(crate) use purged::is_topic_deleted;
+pub(crate) use purged::is_target_topic_deleted;
 
 /// The log of a running broker.
 pub(crate) struct Log {

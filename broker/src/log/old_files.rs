@@ -1,6 +1,9 @@
-//! Tracks which old commit log files retention would delete if they were not pinned by a pending delayed or
-//! transactional message, or by the metadata snapshot. Only the master can unpin a file, by appending those records
-//! again. It does so for its slaves too, whose disks may be smaller.
+//! Tracks how much of the commit log retention wants to delete, on this broker and on its slaves.
+//!
+//! An old log file is *pinned*, and cannot be deleted, while it holds an undelivered delayed message, an open
+//! transaction or the current snapshot of the broker's metadata. Only the master can unpin the file, by copying those
+//! records to the end of the log. A slave may have a smaller disk and need to delete sooner, so it sends the master a
+//! `DeletionRequest`.
 
 use std::time::Duration;
 
@@ -8,7 +11,8 @@ use tokio::time::Instant;
 
 use super::Log;
 
-/// How long a slave's request is valid. The slave repeats it with each acknowledgement, until it has deleted the files.
+/// How long a slave's request is valid. The slave repeats it in each replication acknowledgement, until it has deleted
+/// the files.
 const REQUEST_TTL: Duration = Duration::from_secs(15);
 
 /// A slave's request to unpin the log below an offset.
@@ -19,21 +23,22 @@ pub(super) struct DeletionRequest {
 }
 
 impl Log {
-    /// The offset below which this broker's retention would delete the log, if files there are still kept.
-    pub(crate) fn wants_to_delete(&self) -> Option<i64> {
+    /// The offset below which this broker's retention wants to delete the log. `None` if nothing is left below it.
+    pub(crate) fn local_deletion_offset(&self) -> Option<i64> {
         let below = self.store.cleaner().wants_to_delete().get();
         self.has_log_below(below).then_some(below)
     }
 
-    /// The offset below which a slave would delete its log, if one has said so recently.
-    pub(crate) fn slave_wants_to_delete(&self) -> Option<i64> {
+    /// The offset below which a slave wants to delete its log. `None` without a recent request.
+    pub(crate) fn slave_deletion_offset(&self) -> Option<i64> {
         let request = (*self.slave_deletion_request.lock())?;
         (request.received.elapsed() < REQUEST_TTL).then_some(request.below)
     }
 
     /// Records the deletion offset that a slave's acknowledgement carries.
     pub(crate) fn record_slave_deletion_request(&self, below: i64) {
-        // Ignore an offset beyond the end of the log: the pinning records would be moved again and again.
+        // Accept only an offset within the log. With an offset beyond the end, records copied to the end would still
+        // lie below it, and would be copied again and again.
         if self.has_log_below(below) && below <= self.end() {
             let received = Instant::now();
             *self.slave_deletion_request.lock() = Some(DeletionRequest { below, received });

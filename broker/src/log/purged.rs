@@ -1,5 +1,9 @@
 //! Decides whether a record that is still in the commit log is logically deleted: it lies below its topic's low
-//! watermark, which expiry and purges raise, or its topic was deleted.
+//! watermark, which expiry and purges raise, or its topic was deleted. Also records purges for the archive (tiered
+//! storage) in the journal, the broker's log of metadata changes.
+//!
+//! Delayed, timed and half (uncommitted transactional) messages first *wait* in an internal topic. Their property
+//! `REAL_TOPIC` names their target topic.
 
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::added;
@@ -14,8 +18,9 @@ use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
 impl Log {
-    /// Makes a purge final in the archive: ends the grace period of the archived messages below the topic's low
-    /// watermark, or only of those before `before_ms`.
+    /// Makes a purge final in the archive, where messages below the topic's low watermark are otherwise kept for a
+    /// grace period. With `before_ms`, affects only the messages stored before that time. The result lets the caller
+    /// wait until the change is durable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -34,31 +39,39 @@ impl Log {
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
-    /// Whether a record's message has expired, was purged, or was deleted with its topic. The sender of a delayed or
-    /// transactional message gets the id of a record in an internal queue. While that record is pending, only the
-    /// deletion of its real topic removes it.
+    /// Whether a record's message has expired, was purged, or was deleted with its topic.
+    ///
+    /// A record in an internal topic can be looked up too, because its sender got that record's id. It is gone if its
+    /// target topic was deleted. The target's low watermark applies only after the record's wait is over.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
-        let at = message.physical_offset();
+        let log_offset = message.physical_offset();
         let Some(is_wait_over) = self.is_wait_over(message) else {
-            return internal::is_topic_deleted(&self.store, message.topic(), PhysicalOffset(at))
-                || is_below_low_watermark(&self.store, message);
+            // An ordinary message, stored directly in its topic.
+            return internal::is_topic_deleted(
+                &self.store,
+                message.topic(),
+                PhysicalOffset(log_offset),
+            ) || is_below_low_watermark(&self.store, message);
         };
-        let topic = message.properties().get(property::REAL_TOPIC);
-        is_topic_deleted(message, &self.store)
-            || topic
-                .is_some_and(|topic| is_wait_over && at < tables.low_watermarks.log_offset(topic))
+        let target_topic = message.properties().get(property::REAL_TOPIC);
+        is_target_topic_deleted(message, &self.store)
+            || target_topic.is_some_and(|topic| {
+                is_wait_over && log_offset < tables.low_watermarks.log_offset(topic)
+            })
     }
 
     /// Whether the wait of a timed, delayed or half message is over. `None` for other records.
     pub(crate) fn is_wait_over(&self, message: &MessageView) -> Option<bool> {
         let (tables, offset) = (self.tables(), message.queue_offset());
         Some(match message.topic() {
-            // A delay level is its queue id plus 1, and its offset is the next one to deliver.
+            // The delay level is the queue id plus 1. `tables.delay` has each level's next offset to deliver.
             name::SCHEDULE_TOPIC => {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }
+            // `tables.timers` is the set of finished timers.
             name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
+            // A half message may be appended again, so its transaction is identified by the offset of the original.
             name::TRANS_HALF_TOPIC => tables
                 .ended_transactions
                 .contains(first_half_offset(message)),
@@ -70,12 +83,14 @@ impl Log {
 /// Whether the target topic of a delayed or transactional record was deleted after the record was stored. A retry is
 /// also deleted with the topic on which it has failed, since consumers see it as a message of that topic.
 ///
-/// A copy of the record, at a later offset, would escape the deletion. So hold the journal's writer from this check
-/// until the copy is appended.
-pub(crate) fn is_topic_deleted(record: &MessageView, store: &Store) -> bool {
+/// A deletion covers only the records stored before it. A caller that appends a copy of the record must therefore hold
+/// the journal's writer from this check until the append. Otherwise the topic could be deleted in between, and the copy
+/// would survive.
+pub(crate) fn is_target_topic_deleted(record: &MessageView, store: &Store) -> bool {
     let properties = record.properties();
-    let at = PhysicalOffset(record.physical_offset());
-    let is_deleted = |topic| internal::is_topic_deleted(store, topic, at);
+    let log_offset = PhysicalOffset(record.physical_offset());
+    let is_deleted = |topic| internal::is_topic_deleted(store, topic, log_offset);
+    // `added` looks up a property that the broker has appended to the message.
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)
             || topic.starts_with(name::RETRY_PREFIX)

@@ -27,7 +27,7 @@ use crate::ha::{RepairSources, RoleFiles};
 use crate::log::damage::awaiting_repair_message;
 use crate::log::exports::Exports;
 use crate::log::journal::{Gap, GapCause, Journal, StoreLog};
-use crate::log::{complete_from_exports, import_files};
+use crate::log::{import_files, restore_from_exports};
 use crate::selector::registered::{RegisteredFilters, StoredBefore};
 use crate::state::Tables;
 
@@ -195,7 +195,7 @@ impl Opened {
     /// what was lost and restored.
     fn salvage(&self) -> Result<Vec<String>, StartError> {
         let mut lines = self.journal.salvage()?;
-        lines.extend(complete_from_exports(&self.journal)?);
+        lines.extend(restore_from_exports(&self.journal)?);
         Ok(lines)
     }
 

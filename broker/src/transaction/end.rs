@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 
 use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
-use crate::log::is_topic_deleted;
+use crate::log::is_target_topic_deleted;
 use crate::log::journal::{Origin, StoreLog, Writer, first_half_offset};
 use crate::log::records::{append_refusal, copy_of, delay_target, with_properties};
 use crate::log::{Durability, PendingChange};
@@ -251,7 +251,7 @@ impl EndPlan {
             Refusal::error("the half message names no topic and queue it is meant for")
         })?;
         // Recreate the topic if a failover has lost it, but not if it was deleted on purpose.
-        if !is_topic_deleted(&self.half, &transactions.store) {
+        if !is_target_topic_deleted(&self.half, &transactions.store) {
             transactions
                 .metadata
                 .recreate_topic_lost_in_failover(&self.half, topic, queue_id);

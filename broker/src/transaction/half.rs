@@ -15,7 +15,7 @@ use minimq_store::{AppendError, AppendMessage, AppendResult};
 
 use crate::base::{Refusal, may_block};
 use crate::log::DiskAllowance;
-use crate::log::is_topic_deleted;
+use crate::log::is_target_topic_deleted;
 use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::internal_message;
 use crate::statistics::Ending;
@@ -91,12 +91,12 @@ pub(super) fn started_ms(half: &MessageView) -> i64 {
     of_record.min(recorded.unwrap_or(of_record))
 }
 
-/// Refuses to commit or copy a half message whose topic was deleted. See [`is_topic_deleted`].
+/// Refuses to commit or copy a half message whose topic was deleted. See [`is_target_topic_deleted`].
 pub(super) fn refuse_deleted_topic(
     transactions: &Transactions,
     half: &MessageView,
 ) -> Result<(), Refusal> {
-    if !is_topic_deleted(half, &transactions.store) {
+    if !is_target_topic_deleted(half, &transactions.store) {
         return Ok(());
     }
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
@@ -173,7 +173,7 @@ impl Transactions {
         refuse_deleted_topic(self, half)?;
         let outcome = self
             .log
-            .append_copies_as(disk_allowance, &mut writer, &[copy])?
+            .append_copies_with_allowance(disk_allowance, &mut writer, &[copy])?
             .pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
@@ -201,7 +201,7 @@ impl Transactions {
         }
         if let Some(Err(error)) = self
             .log
-            .append_copies_as(disk_allowance, &mut writer, &[op])?
+            .append_copies_with_allowance(disk_allowance, &mut writer, &[op])?
             .first()
         {
             return Err(Refusal::from_append_error(&self.store, error));

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::config::BrokerConfig;
-use crate::log::is_topic_deleted;
+use crate::log::is_target_topic_deleted;
 use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::{copy_of, with_properties};
 use crate::log::{DiskAllowance, Durability};
@@ -282,7 +282,7 @@ impl Round {
         if self.has_ended(message) {
             return ScanControl::Continue;
         }
-        if is_topic_deleted(message, &self.transactions.store) {
+        if is_target_topic_deleted(message, &self.transactions.store) {
             // The topic was deleted, so roll the transaction back. That appends a record; the allowance says up to
             // which disk usage it may.
             let disk_allowance = self

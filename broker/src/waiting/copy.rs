@@ -13,7 +13,7 @@ use minimq_protocol::properties::{MAX_PROPERTIES_LEN, PropertiesBuf, name as pro
 use minimq_store::{AppendMessage, Store};
 
 use crate::base::Refusal;
-use crate::log::is_topic_deleted;
+use crate::log::is_target_topic_deleted;
 use crate::log::journal::Origin;
 use crate::log::records::{copy_of, with_properties};
 use crate::state::Tables;
@@ -100,7 +100,7 @@ impl Waiting {
         // master.
         pending.retain(|copy| !is_done(level, copy.timer, self.log.tables()));
         let is_deleted =
-            |copy: &mut PendingCopy<'_>| is_topic_deleted(&copy.message.record, &self.store);
+            |copy: &mut PendingCopy<'_>| is_target_topic_deleted(&copy.message.record, &self.store);
         dropped.extend(pending.extract_if(.., is_deleted).map(|copy| copy.timer));
         if let Some(first) = dropped.first() {
             tracing::warn!(
@@ -127,7 +127,7 @@ impl Waiting {
             .map(|timer| timer.log_offset)
             .max()
             .unwrap_or(0);
-        let outcomes = self.log.append_copies_as(
+        let outcomes = self.log.append_copies_with_allowance(
             self.disk_allowance_for_copy(newest_log_offset),
             &mut writer,
             &copies,

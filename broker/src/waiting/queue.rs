@@ -18,7 +18,7 @@ use minimq_store::consume_queue::QueueEntry;
 use minimq_store::internal::intact_records;
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
-use crate::log::is_topic_deleted;
+use crate::log::is_target_topic_deleted;
 use crate::state::{TIMERS_PER_BLOCK, Tables};
 
 use super::schedule::{Timer, TimerEntries};
@@ -224,7 +224,7 @@ impl WaitingRecord {
             .parse()
             .ok()?;
         let is_internal = [TRANS_HALF_TOPIC, JOURNAL_TOPIC, TIMER_TOPIC].contains(&&*topic);
-        (!is_internal && !is_topic_deleted(&record, store)).then_some(Self {
+        (!is_internal && !is_target_topic_deleted(&record, store)).then_some(Self {
             record,
             topic,
             queue_id,

@@ -133,15 +133,15 @@ impl Waiting {
     /// delete those files. `None` if there are no such files.
     pub(crate) fn moves_below(&self) -> Option<i64> {
         self.log
-            .wants_to_delete()
-            .or_else(|| self.log.slave_wants_to_delete())
+            .local_deletion_offset()
+            .or_else(|| self.log.slave_deletion_offset())
     }
 
     /// How full the disk may be for copying the waiting message at this log offset. Any copy may exceed the disk usage
     /// limit. Only messages in the oldest file may also use the reserve, which is just enough to free one file.
     pub(crate) fn disk_allowance_for_copy(&self, log_offset: i64) -> DiskAllowance {
         let log = self.store.log();
-        if self.log.wants_to_delete().is_some()
+        if self.log.local_deletion_offset().is_some()
             && log_offset < log.next_file_start(log.min_offset()).get()
         {
             DiskAllowance::Reserve

@@ -84,7 +84,7 @@ impl Waiting {
             // Always move if this broker wants to delete the file. If only a slave does, the move just adds to this
             // disk, so require that the timers make up at most half of the log from the first of them on.
             let is_worth_moving = |first: &&Timer| {
-                self.log.wants_to_delete().is_some()
+                self.log.local_deletion_offset().is_some()
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
             if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {

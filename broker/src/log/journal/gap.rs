@@ -1,5 +1,5 @@
 //! Describes a gap: a part of the journal (the metadata changes in the commit log) that a broker cannot apply, so that
-//! its topics, groups and offsets may be wrong.
+//! its tables of topics, groups and offsets may be wrong.
 
 use std::fmt;
 use std::fmt::Display;
@@ -9,9 +9,10 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GapCause {
     Corrupt,
-    /// The record is intact, but has something that this release does not know.
+    /// The record is intact, but holds a kind of change that only a later mini-MQ release knows.
     LaterRelease,
-    /// The log file with the newest snapshot is gone.
+    /// The commit log file with the newest snapshot is gone. A snapshot is a full copy of the tables, to which the
+    /// later changes are applied.
     Deleted,
 }
 
@@ -19,7 +20,8 @@ pub(crate) enum GapCause {
 pub(crate) struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
     pub(crate) at: i64,
-    /// The end offset of the record. `None` if the record is known only from the next record's back pointer.
+    /// The end offset of the record, if known. It is unknown for a deleted snapshot, and for a missing record that was
+    /// noticed only because each journal record holds the offset of its predecessor.
     pub(crate) end: Option<i64>,
     pub(crate) cause: GapCause,
 }

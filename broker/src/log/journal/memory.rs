@@ -24,8 +24,8 @@ pub(crate) enum Content {
     Journal(Bytes),
     /// A record of the journal that cannot be read.
     Corrupt,
-    /// A message: its topic, a number that identifies it in tests and, if it is the delivered copy of a delayed or
-    /// transactional message, the position of the original.
+    /// A message: `(topic, test id, origin)`. The broker delivers a delayed or transactional message by appending
+    /// a *copy* of it to its real topic. Only such a copy has an origin, the position of the original.
     Message(&'static str, u32, Option<Origin>),
 }
 
@@ -46,12 +46,14 @@ pub(crate) struct MemoryLogState {
     pub(crate) max_entries: usize,
     /// The epoch that new entries get.
     pub(crate) epoch: i64,
+    /// The size limit for the body of a journal record.
     pub(crate) max_body_len: usize,
-    /// Each topic whose messages were deleted, with the log offset below which they were.
+    /// `(topic, log offset)` pairs: the topic's messages below that offset are deleted.
     pub(crate) deleted: Vec<(String, i64)>,
 }
 
 impl MemoryLogState {
+    /// Appends an entry and returns its offset range. At `max_entries`, fails like a broker that is no longer master.
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
         let offset = self.entries.len();
         let epoch = self.epoch;
@@ -68,7 +70,7 @@ impl MemoryLogState {
 pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<MemoryLogState>>);
 
 impl MemoryLog {
-    /// The journal of a broker that starts with this log.
+    /// Opens the journal as a starting broker does, with empty metadata tables. All entries then count as replicated.
     pub(crate) fn open_journal(&self) -> Journal<Self> {
         self.0.borrow_mut().confirmed = None;
         Journal::open(
@@ -96,6 +98,7 @@ impl JournalLog for MemoryLog {
         i64::MAX
     }
 
+    /// How far a new master scans the log for copies of delayed or transactional messages.
     fn copy_scan_len(&self) -> i64 {
         64
     }
@@ -124,6 +127,7 @@ impl JournalLog for MemoryLog {
             .collect())
     }
 
+    /// The range of the last replicated journal record that starts below the offset `below`.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
         Ok(self
             .record_ranges(0, ReadLimit::Confirmed)?
@@ -131,6 +135,7 @@ impl JournalLog for MemoryLog {
             .rfind(|range| range.start < below))
     }
 
+    /// Always `None`: no recovery truncates a corrupt last record of this log.
     fn lost_tail(&self) -> Option<Range<i64>> {
         None
     }
@@ -187,10 +192,12 @@ impl JournalLog for MemoryLog {
         self.0.borrow().deleted.clone()
     }
 
+    /// Stub: there is no queue of half (uncommitted transactional) messages.
     fn min_half_offset(&self) -> i64 {
         0
     }
 
+    /// Stub: there are no exported metadata files to mark as included in the journal.
     fn mark_exports_covered(&self) -> Result<(), Refusal> {
         Ok(())
     }

@@ -1,5 +1,10 @@
-//! What the periodic maintenance task needs from the journal (the metadata changes in the commit log): non-blocking
-//! views of its state, and the catch-up step of a slave.
+//! The journal operations that the broker's periodic maintenance task uses: non-blocking views of the journal's state,
+//! and the catch-up step of a slave.
+//!
+//! The broker keeps its metadata (topics, groups, offsets) in in-memory *tables*. The *journal* persists each change of
+//! them as a record in the commit log, and a *snapshot* is a full copy of the tables in that log. The tables are
+//! normally built from these records (`TableSource::Log`). They may instead come from files or from a master without a
+//! journal (`External`), or from a log with gaps (`Incomplete`).
 
 use std::ops::Range;
 
@@ -9,9 +14,9 @@ use super::log::JournalLog;
 use super::writer::Writer;
 use super::{Journal, TableSource};
 
-/// How much of the log the journal needs.
+/// What commit log retention must allow for: the journal's newest snapshot, and room for the next one.
 pub(crate) struct RetentionNeeds {
-    /// The newest snapshot, if the tables come from it.
+    /// The commit log range of the newest snapshot. `None` if there is none, or if the tables have an external source.
     pub(crate) snapshot: Option<Range<i64>>,
     /// Upper bound for the size of the next snapshot, in bytes.
     pub(crate) next_snapshot_len: Option<i64>,
@@ -21,9 +26,13 @@ pub(crate) struct RetentionNeeds {
 pub(crate) enum Activity<'j, L> {
     /// Another thread holds the journal's lock.
     Busy,
+    /// This broker is master and writes the journal. The `Writer` holds the journal's lock.
     Leading(Writer<'j, L>),
+    /// This broker is a slave and applies its master's records.
     Following {
+        /// The commit log offset up to which records have been read.
         read_to: i64,
+        /// Whether the tables were built from the journal's records, without gaps.
         is_from_log: bool,
     },
 }
@@ -59,8 +68,9 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// On a slave: applies new records, and records that the JSON files in `config/` are only exports, which no start
-    /// has to import.
+    /// On a slave: applies new journal records to the tables. If the tables were built from the journal, also records
+    /// that the journal covers the *exports* (JSON copies of the tables in `config/`), so that the next startup does
+    /// not import those files.
     pub(crate) fn catch_up_and_mark_exports(&self) -> Result<(), Refusal> {
         self.catch_up()?;
         // Hold the lock, so that the tables are not replaced from an external source in between.
@@ -73,7 +83,7 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether the tables come from the log.
+    /// Whether the tables were built from the journal's records, without gaps.
     pub(crate) fn is_from_log(&self) -> bool {
         self.state.source == TableSource::Log
     }

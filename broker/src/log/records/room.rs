@@ -9,9 +9,10 @@ use minimq_protocol::properties::{
 };
 use minimq_store::Store;
 
-/// Extra bytes of a record whose born host and store host are IPv6 instead of IPv4.
+/// Extra bytes of a record whose two addresses, the producer's and the broker's, are IPv6 instead of IPv4.
 const IPV6_EXTRA: usize = 2 * 12;
-/// Maximum number of bytes that a record needs in its log file besides its body and its properties.
+/// Maximum number of bytes that a record needs in its log file besides its body and its properties. `BLANK_LEN` is the
+/// room for the marker that ends a log file.
 const MAX_OVERHEAD: usize = MIN_RECORD_LEN + IPV6_EXTRA + MAX_TOPIC_LEN + BLANK_LEN;
 
 /// The properties that brokers and consumers add before a message becomes a dead letter, least important first.
@@ -36,32 +37,33 @@ const DROPPABLE_PROPERTIES: [&str; 22] = [
     FILTER_FAILED_AT,
     property::ORIGIN_MESSAGE_ID,
     property::CLUSTER,
-    // Access control for the dead letter depends on the last two.
+    // These two are dropped last, because access control for the dead letter depends on them.
     property::RECONSUME_TIME,
     property::RETRY_TOPIC,
 ];
 
-/// How many bytes of properties fit into a log file with such a body, under any topic.
+/// The bytes left for properties if a record with `body` and the longest topic name had a whole log file to itself.
 pub(crate) fn room_in_file(store: &Store, body: &[u8]) -> usize {
     (store.log().file_size() as usize).saturating_sub(MAX_OVERHEAD + body.len())
 }
 
-/// How many bytes of properties can be stored with such a body, under any topic.
+/// Like `room_in_file`, but also within the record format's limit on the length of properties.
 pub(crate) fn room_for_properties(store: &Store, body: &[u8]) -> usize {
     room_in_file(store, body).min(MAX_PROPERTIES_LEN)
 }
 
-/// Drops system properties until the length of the rest `fits`. A message that cannot become a dead letter would block
-/// its queue for ever.
+/// Drops `DROPPABLE_PROPERTIES` one by one until `fits` accepts the encoded length of the rest, or none is left to
+/// drop. Losing them is the lesser harm: a failed message that cannot be stored as a dead letter would block its queue
+/// for ever.
 pub(crate) fn shrink_to_fit(
     properties: Properties<'_>,
     fits: impl Fn(usize) -> bool,
 ) -> PropertiesBuf {
     let mut kept = PropertiesBuf::new();
-    for count in 0..=DROPPABLE_PROPERTIES.len() {
+    for dropped_count in 0..=DROPPABLE_PROPERTIES.len() {
         kept.clear();
         kept.extend(properties, |name| {
-            !DROPPABLE_PROPERTIES[..count].contains(&name)
+            !DROPPABLE_PROPERTIES[..dropped_count].contains(&name)
         });
         if fits(kept.as_str().len()) {
             break;

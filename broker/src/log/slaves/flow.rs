@@ -29,6 +29,7 @@ impl Default for Flow {
 }
 
 impl Flow {
+    /// Counts transferred bytes. Starts a new window first if the current one is at least a second old.
     pub(crate) fn add(&mut self, bytes: u64, now: Instant) {
         if now.duration_since(self.window_start) >= SECOND {
             let rate = self.rate(now);
@@ -39,6 +40,7 @@ impl Flow {
         self.bytes += bytes;
     }
 
+    /// Bytes per second in the most recent complete window.
     fn rate(&self, now: Instant) -> u64 {
         let elapsed = now.duration_since(self.window_start);
         if elapsed < SECOND {
@@ -51,7 +53,7 @@ impl Flow {
         }
     }
 
-    /// Bytes in the last full second.
+    /// The current transfer rate in bytes per second.
     pub(crate) fn per_second(&self) -> i64 {
         i64::try_from(self.rate(Instant::now())).unwrap_or(i64::MAX)
     }

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-/// Called once: with `true` as soon as slaves have the message, with `false` when the time is over.
+/// A callback that runs once: with `true` as soon as slaves have the send's messages, with `false` on timeout.
 pub(crate) type Waiter = Box<dyn FnOnce(bool) + Send>;
 
 struct WaitingSend {
-    end: i64,
+    /// The commit log offset at which the send's messages end.
+    end_offset: i64,
     deadline: Instant,
     waiter: Waiter,
 }
@@ -16,7 +17,7 @@ struct WaitingSend {
 #[derive(Default)]
 pub(crate) struct WaitingSends(VecDeque<WaitingSend>);
 
-/// Sends that have finished waiting. Notify them after releasing the lock.
+/// Sends that have finished waiting. The caller should release its lock on `WaitingSends` before notifying them.
 #[must_use = "their clients wait for an answer"]
 pub(crate) struct FinishedSends(VecDeque<WaitingSend>);
 
@@ -28,14 +29,14 @@ impl FinishedSends {
 }
 
 impl WaitingSends {
-    /// Adds a send whose messages end at `end`. Returns whether its deadline is the earliest.
-    pub(crate) fn add(&mut self, end: i64, deadline: Instant, waiter: Waiter) -> bool {
+    /// Adds a send, and returns whether its deadline is now the earliest.
+    pub(crate) fn add(&mut self, end_offset: i64, deadline: Instant, waiter: Waiter) -> bool {
         // The new send goes to the back, unless the configured timeout has become shorter.
-        let sooner = |waiting: &WaitingSend| waiting.deadline <= deadline;
-        let index = self.0.iter().rposition(sooner);
+        let expires_no_later = |waiting: &WaitingSend| waiting.deadline <= deadline;
+        let index = self.0.iter().rposition(expires_no_later);
         let index = index.map_or(0, |last| last + 1);
         let waiting = WaitingSend {
-            end,
+            end_offset,
             deadline,
             waiter,
         };
@@ -51,12 +52,16 @@ impl WaitingSends {
         self.0.front().map(|waiting| waiting.deadline)
     }
 
-    /// Removes the sends whose messages end at or before `end`.
-    pub(crate) fn take_replicated(&mut self, end: i64) -> FinishedSends {
-        if self.0.iter().all(|waiting| waiting.end > end) {
+    /// Removes the sends whose messages end at or before `replicated_offset` in the commit log.
+    pub(crate) fn take_replicated(&mut self, replicated_offset: i64) -> FinishedSends {
+        if self
+            .0
+            .iter()
+            .all(|waiting| waiting.end_offset > replicated_offset)
+        {
             return FinishedSends(VecDeque::new());
         }
-        self.take(|waiting| waiting.end <= end)
+        self.take(|waiting| waiting.end_offset <= replicated_offset)
     }
 
     /// Removes the sends whose deadline has passed.
