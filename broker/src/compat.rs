@@ -86,7 +86,7 @@ impl Broker {
 
     /// Chooses a queue for a message without a queue id.
     pub fn any_queue(&self, topic: &TopicConfig) -> i32 {
-        self.metadata.any_queue(topic)
+        self.metadata.random_queue(topic)
     }
 
     /// The queue to which a delayed or transactional message is delivered now. `chosen` is the queue that it was sent

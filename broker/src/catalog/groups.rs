@@ -191,7 +191,7 @@ impl Catalog {
             return Err(Refusal::no_topic(topic));
         }
         let missing = || {
-            self.metadata.no_group(
+            self.metadata.missing_group_refusal(
                 group,
                 format!("subscription group [{group}] does not exist"),
             )

@@ -1,5 +1,16 @@
-//! Topics and consumer groups (`TopicConfigManager` and `SubscriptionGroupManager` of RocketMQ 4.9.8): how they are created on first
-//! use, and changed on request.
+//! Manages a broker's topics and consumer groups (`TopicConfigManager` and `SubscriptionGroupManager` of RocketMQ
+//! 4.9.8). Changes are persisted in the *journal*: metadata records in the commit log. This file defines the shared
+//! state, and creates the built-in topics and groups (*system items*).
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `topics`, `groups` | create, change and delete them for admin requests |
+//! | `new_topics`, `new_groups` | create them automatically on first use |
+//! | `long_topics` | handles topics whose retention exceeds that of the commit log |
+//! | `retention_reduction` | handles requests that shorten retention |
+//! | `permissions` | validates consumer requests against broker, group and topic settings |
+//! | `queue_choice` | chooses a queue for a message that has none |
+//! | `registration` | tracks which changes the name servers have received |
 
 mod groups;
 mod long_topics;
@@ -41,34 +52,36 @@ pub(crate) struct Metadata {
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) registration: Arc<Registration>,
+    /// Whether tiered storage for old messages is configured.
     pub(crate) has_archive: bool,
     /// True from when this broker becomes master until it has created the system topics and groups.
     pub(crate) lacks_system_items: AtomicBool,
-    /// If this broker took over from a master that had no metadata journal, such as RocketMQ: the end offset of that
-    /// master's log.
+    /// If this broker took over from a master that wrote no journal, such as a RocketMQ broker: the end offset of the
+    /// commit log at the takeover. Otherwise 0.
     pub(crate) inherited_end: AtomicI64,
-    /// When a request has last deleted a group, ms since 1970.
+    /// When a request last deleted any group, in ms since 1970.
     pub(crate) group_deleted_ms: AtomicI64,
 }
 
 impl Metadata {
-    /// Adds the topics and groups that the configuration of a new master asks for.
+    /// Creates the missing system topics and groups, unless that was already done since this broker became master.
     pub(crate) fn add_system_items(
         &self,
         writer: &mut Writer<'_, StoreLog>,
     ) -> Result<(), Refusal> {
         if self.lacks_system_items.load(Ordering::Acquire) {
-            writer.write(self.missing_system_items())?;
+            writer.write(self.prepare_system_items())?;
             self.lacks_system_items.store(false, Ordering::Release);
         }
         Ok(())
     }
 
-    /// The topics and groups that this master's configuration asks for and that the tables lack.
-    fn missing_system_items(&self) -> Vec<Change> {
+    /// Returns the changes that create the missing system topics and groups. If there are any, also requests a new
+    /// registration with the name servers.
+    fn prepare_system_items(&self) -> Vec<Change> {
         let now_ms = self.clock.now_ms();
-        let topics = self.topics.version().next(now_ms);
-        let groups = self.groups.version().next(now_ms);
+        let topics_version = self.topics.version().next(now_ms);
+        let groups_version = self.groups.version().next(now_ms);
         let missing_topics = system_topics(&self.config.get())
             .into_iter()
             .filter(|topic| !self.topics.contains(&topic.topic_name));
@@ -76,8 +89,8 @@ impl Metadata {
             .into_iter()
             .filter(|group| !self.groups.contains(&group.group_name));
         let changes: Vec<Change> = missing_topics
-            .map(|topic| Change::Topic(topics, topic.into()))
-            .chain(missing_groups.map(|group| Change::Group(groups, group.into())))
+            .map(|topic| Change::Topic(topics_version, topic.into()))
+            .chain(missing_groups.map(|group| Change::Group(groups_version, group.into())))
             .collect();
         if !changes.is_empty() {
             self.registration.changed();

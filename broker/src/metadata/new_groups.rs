@@ -88,7 +88,7 @@ impl Metadata {
 
     /// The refusal for a group for which [`Metadata::group_or_create`] returned `None`. Its text is `default_remark`,
     /// unless the cause is an invalid name or `maxGroups`.
-    pub(crate) fn no_group(&self, group: &str, default_remark: String) -> Refusal {
+    pub(crate) fn missing_group_refusal(&self, group: &str, default_remark: String) -> Refusal {
         if let Err(why) = check_new_name(group) {
             return Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why);
         }

@@ -13,6 +13,7 @@ use crate::config::BrokerConfig;
 
 use super::Metadata;
 
+/// The suffix that RocketMQ appends to many error texts (remarks).
 pub(crate) const FAQ: &str = "\nSee http://rocketmq.apache.org/docs/faq/ for further details.";
 
 impl Metadata {
@@ -33,30 +34,30 @@ impl Metadata {
         }
         self.log.refuse_while_corrupt()?;
         let settings = self.group_or_create(group).ok_or_else(|| {
-            let missing = format!("subscription group [{group}] does not exist, {FAQ}");
-            self.no_group(group, missing)
+            let remark = format!("subscription group [{group}] does not exist, {FAQ}");
+            self.missing_group_refusal(group, remark)
         })?;
         if !settings.consume_enable {
-            // Begins as RocketMQ's remark does, which people search their logs for.
+            // The text starts like RocketMQ's, because operators search their logs for that wording.
             return Err(forbidden(format!(
                 "subscription group no permission, {group}: the group is paused until `mqadmin group resume {group}`"
             )));
         }
-        let known = self.topics.get(topic).ok_or_else(|| {
+        let topic_config = self.topics.get(topic).ok_or_else(|| {
             Refusal::new(
                 response::TOPIC_NOT_EXIST,
                 format!("topic[{topic}] not exist, apply first please! {FAQ}"),
             )
         })?;
-        if !perm::is_readable(known.perm) {
+        if !perm::is_readable(topic_config.perm) {
             return Err(forbidden(format!(
                 "the topic[{topic}] pulling message is forbidden"
             )));
         }
-        if queue_id < 0 || queue_id >= known.read_queue_nums {
+        if queue_id < 0 || queue_id >= topic_config.read_queue_nums {
             return Err(Refusal::error(format!(
                 "queueId[{queue_id}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{}] consumer:[{peer}]",
-                known.read_queue_nums
+                topic_config.read_queue_nums
             )));
         }
         Ok(settings)
@@ -67,11 +68,12 @@ impl Metadata {
         if group.len() <= name::MAX_GROUP_LEN || self.groups.contains(group) {
             return Ok(());
         }
-        Err(self.no_group(group, String::new()))
+        // No default text is needed: for an invalid name, the refusal explains what is wrong with the name.
+        Err(self.missing_group_refusal(group, String::new()))
     }
 
-    /// Refuses a topic name that is too long. A retry topic is checked by its group's name, because RocketMQ's
-    /// consumers subscribe to it whatever its length.
+    /// Refuses a topic name that is too long. For a retry topic (a prefix plus a group name), only the group name is
+    /// checked, because RocketMQ's consumers subscribe to their retry topic even if the prefix makes its name too long.
     pub(crate) fn check_topic_length(&self, topic: &str) -> Result<(), Refusal> {
         match topic.strip_prefix(name::RETRY_PREFIX) {
             Some(group) => self.check_group_length(group),
@@ -84,6 +86,6 @@ impl Metadata {
         let remark = format!(
             "subscription group not exist, {group} \nSee http://rocketmq.apache.org/docs/faq/ for further details."
         );
-        self.no_group(group, remark)
+        self.missing_group_refusal(group, remark)
     }
 }

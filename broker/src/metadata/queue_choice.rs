@@ -1,5 +1,6 @@
-//! Chooses a readable queue for a message whose sender chose none, or whose queue was removed while the message was
-//! delayed.
+//! Makes sure that a message lands where consumers will read it. Chooses a queue if the sender chose none. For a
+//! message that the broker has held back (delayed, or in an open transaction), also handles a destination queue or
+//! topic that has disappeared meanwhile.
 
 use std::sync::atomic::Ordering;
 
@@ -12,27 +13,32 @@ use super::Metadata;
 
 impl Metadata {
     /// Chooses a queue for a message without a queue id.
-    pub(crate) fn any_queue(&self, topic: &TopicConfig) -> i32 {
+    pub(crate) fn random_queue(&self, topic: &TopicConfig) -> i32 {
         readable_queue(topic, fastrand::i32(0..topic.write_queue_nums.max(1)))
     }
 
     /// The queue of a message that was delayed or part of a transaction: the one chosen when it was sent or, if the topic
     /// no longer has that queue, another.
-    pub(crate) fn delivery_queue(&self, topic: &str, chosen: i32) -> i32 {
-        let known = self.topics.get(topic);
-        known.map_or(chosen, |topic| readable_queue(&topic, chosen))
+    pub(crate) fn delivery_queue(&self, topic: &str, requested_queue: i32) -> i32 {
+        let config = self.topics.get(topic);
+        config.map_or(requested_queue, |topic| {
+            readable_queue(&topic, requested_queue)
+        })
     }
 
-    /// Recreates the missing destination topic of a delayed or half message that was stored by a former master without
-    /// a metadata journal. Slaves copy such a master's topics only periodically, so the topic may have been lost in the
-    /// failover. Consumers would then not find the message.
+    /// Recreates the destination topic of a delayed or transactional message, if a failover may have lost the topic.
+    ///
+    /// Some masters, such as Apache RocketMQ's, do not replicate topic changes through the commit log: their slaves
+    /// copy the topics only periodically. A promoted slave may thus have a message but not its topic, and consumers
+    /// would never find the message. This affects only messages below `inherited_end`, the log offset at which this
+    /// broker took over from such a master.
     pub(crate) fn recreate_topic_lost_in_failover(
         &self,
-        waiting: &MessageView,
+        message: &MessageView,
         topic: &str,
         queue_id: i32,
     ) {
-        if waiting.physical_offset() >= self.inherited_end.load(Ordering::Relaxed)
+        if message.physical_offset() >= self.inherited_end.load(Ordering::Relaxed)
             || self.topics.contains(topic)
         {
             return;
@@ -48,21 +54,25 @@ impl Metadata {
             write_queue_nums: queues,
             ..TopicConfig::new(topic)
         };
-        // If there are too many topics, the message is stored all the same.
+        // Creating the topic fails if the broker has too many. The caller stores the message regardless.
         let _ = self.add_topic(topic);
     }
 }
 
-/// Returns `chosen` if consumers read that queue, and otherwise maps it to a queue that they read.
-fn readable_queue(topic: &TopicConfig, chosen: i32) -> i32 {
-    let read = topic.read_queue_nums;
-    let written = topic.write_queue_nums;
-    if read <= 0 || (0..read).contains(&chosen) {
-        return chosen;
+/// Returns `requested_queue` if consumers read that queue, and otherwise maps it to a queue that they read.
+fn readable_queue(topic: &TopicConfig, requested_queue: i32) -> i32 {
+    let read_queues = topic.read_queue_nums;
+    let write_queues = topic.write_queue_nums;
+    if read_queues <= 0 || (0..read_queues).contains(&requested_queue) {
+        return requested_queue;
     }
-    // Queues that are read but no longer written will be removed.
-    let open = if written > 0 { read.min(written) } else { read };
-    chosen.rem_euclid(open)
+    // Avoid queues that are readable but not writable: they are being drained for removal.
+    let usable_queues = if write_queues > 0 {
+        read_queues.min(write_queues)
+    } else {
+        read_queues
+    };
+    requested_queue.rem_euclid(usable_queues)
 }
 
 #[cfg(test)]
@@ -71,18 +81,27 @@ mod tests {
 
     #[test]
     fn a_queue_that_consumers_do_not_read_is_replaced() {
-        let queue = |read, write, chosen| {
+        let queue = |read, write, requested_queue| {
             let topic = TopicConfig {
                 read_queue_nums: read,
                 write_queue_nums: write,
                 ..TopicConfig::new("T")
             };
-            readable_queue(&topic, chosen)
+            readable_queue(&topic, requested_queue)
         };
-        assert_eq!([0, 3, 4, 7].map(|chosen| queue(4, 8, chosen)), [0, 3, 0, 3]);
+        assert_eq!(
+            [0, 3, 4, 7].map(|requested_queue| queue(4, 8, requested_queue)),
+            [0, 3, 0, 3]
+        );
         // Half way to two queues.
-        assert_eq!([1, 3, 5].map(|chosen| queue(4, 2, chosen)), [1, 3, 1]);
-        assert_eq!([1, 9].map(|chosen| queue(4, 0, chosen)), [1, 1]);
+        assert_eq!(
+            [1, 3, 5].map(|requested_queue| queue(4, 2, requested_queue)),
+            [1, 3, 1]
+        );
+        assert_eq!(
+            [1, 9].map(|requested_queue| queue(4, 0, requested_queue)),
+            [1, 1]
+        );
         assert_eq!(queue(0, 4, 2), 2, "none is read");
     }
 }

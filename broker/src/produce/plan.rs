@@ -246,7 +246,7 @@ impl Planner<'_> {
         // A negative queue id lets the broker choose.
         let queue_id = match header.queue_id {
             given @ 0.. => given,
-            _ if topic.write_queue_nums > 0 => self.sends.metadata.any_queue(topic),
+            _ if topic.write_queue_nums > 0 => self.sends.metadata.random_queue(topic),
             _ => {
                 let remark = format!(
                     "the topic[{}] has no write queue to choose from",

@@ -91,7 +91,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             let missing = format!(
                 "group {group} does not exist: create it with `mqadmin group create {group}`"
             );
-            broker.metadata.no_group(group, missing)
+            broker.metadata.missing_group_refusal(group, missing)
         })?;
         let settings = broker
             .groups

@@ -170,7 +170,7 @@ impl Retries {
             Destination::DeadLetter
         } else {
             Destination::Retry {
-                queue_id: self.metadata.any_queue(&topic),
+                queue_id: self.metadata.random_queue(&topic),
                 level: match request.delay_level {
                     // As in RocketMQ, the first retry has level 3, and each further one the next level.
                     0 => message.reconsume_times().saturating_add(3),
