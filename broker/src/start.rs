@@ -20,7 +20,7 @@ use crate::base::{Environment, StartError, client_of};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::listeners::{Listeners, identity};
-use crate::metrics::Starting;
+use crate::metrics::StartupStatus;
 use crate::opening::Opener;
 use crate::requests::access;
 use crate::requests::outgoing::{AttachmentCheck, RemotePeers};
@@ -116,8 +116,8 @@ impl Broker {
         let delay_levels = DelayLevels::parse(&settings.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
         // Serve metrics first, so that the progress of a long recovery is visible.
-        let startup_status = Arc::new(Starting::default());
-        let monitoring = metrics::monitor(&settings, startup_status.clone())
+        let startup_status = Arc::new(StartupStatus::default());
+        let monitoring = metrics::start_monitoring(&settings, startup_status.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
         let mut progress = move |recovery| {
             startup_status.set_progress(recovery);

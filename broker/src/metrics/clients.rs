@@ -1,4 +1,5 @@
-//! Metrics of connected clients.
+//! Writes the Prometheus metrics that count the broker's producer and consumer connections, by client language and
+//! version. A `Member` is one connected client of a producer or consumer group.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use crate::services::Broker;
 use super::bool_label;
 
 /// A client's language and version, as label values in the format of RocketMQ 5.x.
-fn software(member: &Member) -> (String, String) {
+fn language_and_version(member: &Member) -> (String, String) {
     let language = member.language.name().unwrap_or("OTHER");
     let version: Cow<'_, str> = version::name(member.version);
     (language.to_lowercase(), version.to_lowercase())
@@ -23,7 +24,7 @@ fn software(member: &Member) -> (String, String) {
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut producers: BTreeMap<(String, String), i64> = BTreeMap::new();
     for member in broker.clients.all_producers().values().flatten() {
-        *producers.entry(software(member)).or_default() += 1;
+        *producers.entry(language_and_version(member)).or_default() += 1;
     }
     let mut family = series.family("rocketmq_producer_connections", "Producers connected")?;
     for ((language, version), connections) in &producers {
@@ -38,16 +39,16 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
 
     let mut family = series.family("rocketmq_consumer_connections", "Consumers connected")?;
     for group in broker.clients.consumer_groups() {
-        let Some(view) = broker.clients.group(&group) else {
+        let Some(group_info) = broker.clients.group(&group) else {
             continue;
         };
-        let mode = match view.consume_type {
+        let mode = match group_info.consume_type {
             Some(ConsumeType::ConsumeActively) => "pull",
             _ => "push",
         };
         let mut members: BTreeMap<(String, String), i64> = BTreeMap::new();
-        for member in &view.members {
-            *members.entry(software(member)).or_default() += 1;
+        for member in &group_info.members {
+            *members.entry(language_and_version(member)).or_default() += 1;
         }
         for ((language, version), connections) in &members {
             let labels = [

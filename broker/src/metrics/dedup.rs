@@ -1,4 +1,5 @@
-//! Prometheus metrics of send deduplication (`dedup.window`): the time that each topic's window covers, the duplicates
+//! Prometheus metrics of send deduplication. A topic with the attribute `dedup.window` remembers its messages for that
+//! long, and does not store a repeated send. The metrics give each topic's actual and configured window, the duplicates
 //! detected, and the memory used.
 
 use std::fmt;
@@ -9,10 +10,12 @@ use crate::services::Broker;
 
 use super::gauge_value;
 
-pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+/// Writes three metric families labelled by topic, and one unlabelled gauge. A family borrows the writer, so it is
+/// dropped before the next one begins.
+pub(super) fn write_metrics(broker: &Broker, writer: &mut Series<'_>) -> fmt::Result {
     let dedup = &broker.sends.dedup;
     let windows = dedup.stats();
-    let mut family = series.family(
+    let mut family = writer.family(
         "minimq_dedup_window_seconds",
         "Age up to which a repeat of any message is recognised",
     )?;
@@ -20,7 +23,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         family.add([("topic", &window.topic)], window.covered_s)?;
     }
     drop(family);
-    let mut family = series.family(
+    let mut family = writer.family(
         "minimq_dedup_configured_seconds",
         "The attribute dedup.window",
     )?;
@@ -28,7 +31,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         family.add([("topic", &window.topic)], window.configured_s)?;
     }
     drop(family);
-    let mut family = series.family(
+    let mut family = writer.family(
         "minimq_dedup_duplicate_messages",
         "Messages that were sent again, and not stored again",
     )?;
@@ -36,7 +39,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         family.add([("topic", &window.topic)], window.duplicates)?;
     }
     drop(family);
-    series.one(
+    writer.one(
         "minimq_dedup_memory_bytes",
         "Memory that counts to maxDedupBytes",
         gauge_value(dedup.bytes()),

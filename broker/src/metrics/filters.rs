@@ -1,5 +1,8 @@
-//! Prometheus metric of type mismatches in the filter expressions that are attached to consumer groups: messages with a
-//! field of a type that the expression cannot compare. The filter servers export the other filter metrics.
+//! The Prometheus metric of type mismatches in message filters.
+//!
+//! A filter expression can be attached to a consumer group and topic. A mismatch is a message with a field whose type
+//! the expression cannot compare. Mismatches are counted by *kind*: the field's path, the type found there, and a hint
+//! for the filter's author.
 
 use std::fmt;
 

@@ -27,7 +27,7 @@ use minimq_protocol::name;
 
 use crate::services::Broker;
 
-pub(crate) use start::{Starting, monitor};
+pub(crate) use start::{StartupStatus, start_monitoring};
 
 /// Writes the metrics of one component.
 type Collector = fn(&Broker, &mut Series<'_>) -> fmt::Result;

@@ -1,4 +1,5 @@
-//! Prometheus metrics of quotas: their limits, their use, and how often they have throttled a request.
+//! Prometheus metrics of the broker's quotas: their limits, their use, and how often they have throttled a request. A
+//! quota is a rate limit of a topic, consumer group or account, which is called its *owner*.
 
 use std::fmt;
 
@@ -7,10 +8,10 @@ use minimq_protocol::body::QuotaUsage;
 
 use crate::services::Broker;
 
-/// Name, help and value.
-type Counter = (&'static str, &'static str, fn(&QuotaUsage) -> i64);
+/// A counter's metric name, its help text, and the function that reads its value.
+type CounterSpec = (&'static str, &'static str, fn(&QuotaUsage) -> i64);
 
-const COUNTERS: [Counter; 3] = [
+const COUNTERS: [CounterSpec; 3] = [
     (
         "minimq_quota_used",
         "Messages or bytes that counted against a quota",
@@ -37,6 +38,7 @@ fn labels(quota: &QuotaUsage) -> [(&str, &str); 3] {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+    // The predicate selects quotas by owner; metrics cover all of them.
     let quotas = broker.quotas.usage(|_, _| true);
     for (name, help, value) in COUNTERS {
         let mut family = series.family(name, help)?;

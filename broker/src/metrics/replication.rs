@@ -16,9 +16,11 @@ const LAG_HELP: &str = "Bytes of the master's log that a slave lacks";
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let status = broker.replication.status();
     if !status.master {
+        // This broker is a slave ("HA client" in RocketMQ's field names). `master_flush_offset` is the end of the
+        // master's log, and `max_offset` the end of the local log.
         let replica = status.ha_client_runtime_info;
-        let missing = replica.master_flush_offset - replica.max_offset;
-        series.one(LAG_METRIC, LAG_HELP, missing)?;
+        let lag_bytes = replica.master_flush_offset - replica.max_offset;
+        series.one(LAG_METRIC, LAG_HELP, lag_bytes)?;
         let help = "1 while this slave copies its master";
         let is_replicating = status.trouble.is_none() && replica.last_read_timestamp > 0;
         return series.one(
@@ -27,18 +29,19 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
             i64::from(is_replicating),
         );
     }
+    // This broker is a master. It has one HA connection for each slave, whose `diff` is that slave's lag in bytes.
     let slaves = gauge_value(status.ha_connection_info.len());
     let help = "Slaves connected to this master";
     series.one("minimq_replication_slaves", help, slaves)?;
     // Label by host only: each connection has a new port, which would create ever more series. For several slaves on
     // one host, report the largest lag.
-    let mut hosts = BTreeMap::new();
+    let mut lag_by_host = BTreeMap::new();
     for slave in &status.ha_connection_info {
         let host = slave.addr.rsplit_once(':').map_or("", |(host, _)| host);
-        let missing: &mut i64 = hosts.entry(host).or_default();
-        *missing = slave.diff.max(*missing);
+        let lag_bytes: &mut i64 = lag_by_host.entry(host).or_default();
+        *lag_bytes = slave.diff.max(*lag_bytes);
     }
     let mut family = series.family(LAG_METRIC, LAG_HELP)?;
-    let mut all = hosts.into_iter();
-    all.try_for_each(|(host, missing)| family.add([("slave", host)], missing))
+    let mut all = lag_by_host.into_iter();
+    all.try_for_each(|(host, lag_bytes)| family.add([("slave", host)], lag_bytes))
 }

@@ -1,5 +1,6 @@
-//! Prometheus metrics of faults of the broker's machine (a hung disk, a slow disk, an unreachable master), and the disk
-//! timings behind them. They need no disk I/O, so they work while the disk hangs.
+//! Prometheus gauges for faults of the broker's machine: its disk hangs, its disk is much slower than those of the
+//! other replicas, or its slaves could not reach it as master. Also exports the underlying disk timings. Collecting
+//! them needs no disk I/O, so it works while the disk hangs.
 
 use std::fmt;
 
@@ -8,10 +9,10 @@ use minimq_common::monitoring::Series;
 use crate::ha::MachineFault;
 use crate::services::Broker;
 
-pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, writer: &mut Series<'_>) -> fmt::Result {
     let replication = &broker.replication;
-    let found = replication.machine_fault();
-    for (sickness, name, help) in [
+    let current_fault = replication.machine_fault();
+    for (fault, name, help) in [
         (
             MachineFault::HungDisk,
             "minimq_disk_hung",
@@ -28,12 +29,12 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
             "1 for 30 s after this master was replaced because its slaves could not reach it",
         ),
     ] {
-        series.one(name, help, i64::from(found == Some(sickness)))?;
+        writer.one(name, help, i64::from(current_fault == Some(fault)))?;
     }
     let help = "How long the oldest unfinished write or sync of the log has waited";
-    let stall = replication.disk_stall_ms() as f64 / 1e3;
-    series.one("minimq_disk_stall_seconds", help, stall)?;
+    let stall_seconds = replication.disk_stall_ms() as f64 / 1e3;
+    writer.one("minimq_disk_stall_seconds", help, stall_seconds)?;
     let help = "The usual time of the log's recent syncs; 0 if there were too few";
-    let median = replication.sync_times().unwrap_or_default().median_us as f64 / 1e6;
-    series.one("minimq_disk_sync_seconds", help, median)
+    let median_seconds = replication.sync_times().unwrap_or_default().median_us as f64 / 1e6;
+    writer.one("minimq_disk_sync_seconds", help, median_seconds)
 }

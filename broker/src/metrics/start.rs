@@ -11,18 +11,18 @@ use crate::config::BrokerConfig;
 
 /// Stands in for the broker at the monitoring endpoint until the broker has started.
 #[derive(Default)]
-pub(crate) struct Starting {
+pub(crate) struct StartupStatus {
     progress: Mutex<Option<RecoveryProgress>>,
 }
 
-impl Starting {
-    /// Reports the progress of the log's recovery.
+impl StartupStatus {
+    /// Stores the progress of the commit log's recovery, for later readiness checks and scrapes.
     pub(crate) fn set_progress(&self, progress: RecoveryProgress) {
         *self.progress.lock() = Some(progress);
     }
 }
 
-impl Monitored for Starting {
+impl Monitored for StartupStatus {
     fn ready(&self) -> Result<(), String> {
         Err(match *self.progress.lock() {
             None => "the broker is starting".to_owned(),
@@ -34,32 +34,37 @@ impl Monitored for Starting {
         })
     }
 
+    /// Writes the recovery metrics. Each call of `series.one` writes a metric with a single sample.
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let progress = *self.progress.lock();
         let (scanned, total) = progress.map_or((0, 0), |p| (p.scanned, p.total));
-        let bytes = |count| i64::try_from(count).unwrap_or(i64::MAX);
+        let saturating_i64 = |count| i64::try_from(count).unwrap_or(i64::MAX);
         let help = "Bytes of the log that this start has looked at";
-        series.one("minimq_recovery_scanned_bytes", help, bytes(scanned))?;
+        series.one(
+            "minimq_recovery_scanned_bytes",
+            help,
+            saturating_i64(scanned),
+        )?;
         let help = "Bytes of the log that this start looks at, at most";
-        series.one("minimq_recovery_total_bytes", help, bytes(total))
+        series.one("minimq_recovery_total_bytes", help, saturating_i64(total))
     }
 }
 
-/// Serves metrics and health if configured, already before the store is open.
-pub(crate) fn monitor(
-    keys: &BrokerConfig,
-    starting: Arc<Starting>,
+/// Starts the HTTP endpoint for metrics and health, before the store is open. `None` if no endpoint is configured.
+pub(crate) fn start_monitoring(
+    config: &BrokerConfig,
+    status: Arc<StartupStatus>,
 ) -> Result<Option<Monitoring>, MonitoringError> {
     let node = Node {
-        cluster: Some(keys.broker.broker_cluster_name.clone()),
+        cluster: Some(config.broker.broker_cluster_name.clone()),
         kind: "broker",
-        id: keys.broker.broker_name.clone(),
+        id: config.broker.broker_name.clone(),
     };
     Monitoring::start_with(
-        &keys.monitoring,
-        (keys.metrics_port, keys.server_tls()),
+        &config.monitoring,
+        (config.metrics_port, config.server_tls()),
         node,
-        starting,
+        status,
     )
 }
 
@@ -84,7 +89,11 @@ mod tests {
         let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
         // No other task runs in between, because the runtime has one thread.
         for _ in 0..2 {
-            assert!(monitor(&config.to_arc(), Arc::default()).unwrap().is_some());
+            assert!(
+                start_monitoring(&config.to_arc(), Arc::default())
+                    .unwrap()
+                    .is_some()
+            );
         }
     }
 
@@ -94,8 +103,8 @@ mod tests {
         sources.set_key("metricsExporterType", "PROM");
         sources.set_key("metricsPromExporterPort", "0");
         let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-        let starting = Arc::new(Starting::default());
-        let monitoring = monitor(&config.to_arc(), starting.clone())
+        let starting = Arc::new(StartupStatus::default());
+        let monitoring = start_monitoring(&config.to_arc(), starting.clone())
             .unwrap()
             .unwrap();
         let ask = |page: &str| {

@@ -9,6 +9,7 @@ use crate::services::Broker;
 
 use super::gauge_value;
 
+/// Writes the gauges. Each `series.one(name, help, value)` writes a metric with a single sample.
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get();
     series.one(

@@ -1,5 +1,5 @@
-//! Prometheus metrics of timed (scheduled) messages: how many are pending or recalled, and how late they were
-//! delivered.
+//! Prometheus metrics of timed (scheduled) messages: how many await their delivery time, how many were recalled
+//! (cancelled), and how late they were delivered.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -9,6 +9,7 @@ use minimq_common::monitoring::{Histogram, Series};
 use crate::services::Broker;
 use crate::waiting::LATENESS_BUCKETS_MS;
 
+/// Each call of `series.one` writes one metric, given its name, help text and value.
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // Only the master reports these, because dashboards sum over all brokers.
     if broker.config.get().is_slave() {
@@ -26,13 +27,14 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         timers.recalled.load(Ordering::Relaxed),
     )?;
     let seconds = |ms: f64| ms / 1000.0;
-    let bounds = LATENESS_BUCKETS_MS
+    let upper_bounds = LATENESS_BUCKETS_MS
         .iter()
-        .map(|end| seconds(*end as f64))
+        .map(|bound_ms| seconds(*bound_ms as f64))
         .chain([f64::INFINITY]);
-    let late = Histogram {
+    let lateness = Histogram {
         sum: seconds(timers.lateness_sum_ms.load(Ordering::Relaxed) as f64),
-        classes: bounds
+        // The buckets, as `(upper bound, count)`.
+        classes: upper_bounds
             .zip(
                 timers
                     .lateness_counts
@@ -44,6 +46,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     series.one(
         "minimq_timer_lateness_seconds",
         "How long after their time timed messages were delivered",
-        late,
+        lateness,
     )
 }
