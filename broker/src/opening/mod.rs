@@ -85,7 +85,7 @@ impl Opener<'_> {
             }
             // The lost records may have listed archived segments. Assume that messages which have left the commit log
             // are in the archive.
-            unlisted::assume_archived(config, &opened.store, journal.tables());
+            unlisted::extend_archived_ranges(config, &opened.store, journal.tables());
         } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
             // Start anyway: another member may supply the records later.
             tracing::error!("{}", gaps[0].operator_message());

@@ -1,16 +1,21 @@
-//! Repairs the table of archived queue ranges after metadata records were lost from the journal. A lost record may have
-//! listed a queue's last segment in the archive (tiered storage). Later segments would then record a wrong end for that
-//! queue. If it was the queue's only segment, consumers would silently start after it.
+//! Repairs `tables.archived` at startup, after records of the journal (the broker's log of metadata changes) were lost.
+//!
+//! Old messages are uploaded to the archive (tiered storage) in files called segments. The table *lists* the range of
+//! archived offsets of each queue. If the record of a queue's latest upload is lost, that range ends too early, and
+//! later segments would record the wrong end. If it was the queue's only upload, consumers would silently skip its
+//! messages.
 
 use minimq_store::Store;
 
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention_hours};
 
-/// Assumes that every message of an archived topic that has left the commit log is in the archive. For a queue without
-/// a listed segment, the topic's manifest in the archive later supplies the real start offset.
-pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
-    // The archived topics: those that the table lists with a retention, and those whose settings call for the archive.
+/// Extends each queue's listed range up to its first local message, assuming that the messages which have left the
+/// commit log are in the archive. A queue without a range gets the start `UNKNOWN_START`; the topic's manifest in the
+/// archive later supplies the real start.
+pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, tables: &Tables) {
+    // A topic is archived if the table has an archive retention time for it, or if an archive is configured and the
+    // topic's retention setting requires it.
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
     if config.archive.configured_location().is_some() {
@@ -21,15 +26,15 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
         );
     }
     for topic in topics {
-        let entry = tables
+        let archived_topic = tables
             .archived
             .with_entry(&topic, Clone::clone)
             .unwrap_or_default();
-        let mut unlisted = Vec::new();
+        let mut extended_ranges = Vec::new();
         for queue in store.queues().of_topic(&topic) {
             let id = queue.queue_id();
             // The queue offsets that the table lists as archived.
-            let listed = entry
+            let listed = archived_topic
                 .queues
                 .get(&id)
                 .cloned()
@@ -40,11 +45,11 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
                 .max(tables.low_watermarks.first_queue_offset(&topic, id));
             // If messages before the start of the local queue are neither listed nor known to be lost, extend the
             // listed range over them.
-            if entry.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
-                unlisted.push((id, listed.start..queue.min_offset()));
+            if archived_topic.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
+                extended_ranges.push((id, listed.start..queue.min_offset()));
             }
         }
-        let edit = ArchiveEdit::Queues(unlisted);
+        let edit = ArchiveEdit::Queues(extended_ranges);
         tables.apply(Change::Archive { topic, edit });
     }
 }
