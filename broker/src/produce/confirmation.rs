@@ -1,4 +1,5 @@
-//! Decides what the answer to a stored send has to wait for, and which response code it gets.
+//! After the broker has appended a producer's message, decides what it must wait for before it answers the producer,
+//! and which response code it sends.
 
 use minimq_protocol::code::response;
 
@@ -6,7 +7,7 @@ use crate::log::DurabilityWait;
 
 use super::Plan;
 
-/// What the answer to a stored send waits for.
+/// What the broker waits for before it answers the producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wait {
     Nothing,
@@ -16,6 +17,7 @@ pub(crate) enum Wait {
     NewTopic,
 }
 
+/// When and how an appended message is acknowledged to its producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,
@@ -24,17 +26,20 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
-    pub(crate) fn of(plan: &Plan<'_>, awaited: DurabilityWait) -> Self {
+    /// `plan` is the validated send request; its `waits_for_store` says whether the producer asked to wait for flush
+    /// and replication. `durability` says whether there is anything to wait for, and whether a required slave is
+    /// missing.
+    pub(crate) fn of(plan: &Plan<'_>, durability: DurabilityWait) -> Self {
         let wait = if plan.created_topic {
             Wait::NewTopic
-        } else if plan.waits_for_store && awaited.must_wait() {
+        } else if plan.waits_for_store && durability.must_wait() {
             Wait::Durability
         } else {
             Wait::Nothing
         };
         Self {
             wait,
-            lacks_slave: plan.waits_for_store && awaited.lacks_slave,
+            lacks_slave: plan.waits_for_store && durability.lacks_slave,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Adds stored sends to the statistics.
+//! Updates the broker's per-topic statistics after a batch of send requests has been appended to the commit log.
 
 use minimq_protocol::name::SCHEDULE_TOPIC;
 use minimq_store::AppendOutcome;
@@ -9,24 +9,29 @@ use crate::statistics::{PutCache, Sizes, StoredMessages};
 use super::{Plan, Sends};
 
 impl Sends {
-    /// Counts the stored messages of `plans`. `outcomes` has one entry for each of their messages; duplicates in
-    /// `skipped` are not counted. Consecutive sends to one topic are merged into one update, except for delayed
-    /// messages, which are counted by queue.
-    pub(crate) fn count<R>(
+    /// Adds the messages that were stored to the statistics.
+    ///
+    /// - `cache` holds the counters of the topics that this connection sends to.
+    /// - `plans` are the validated send requests, each with `plan.count` messages. The `R` is not used here.
+    /// - `outcomes` has the append result of every message, in the order of `plans`.
+    /// - `skipped` has the indexes in `outcomes` of duplicates, which were not stored.
+    pub(crate) fn record_stats<R>(
         &self,
         cache: &mut PutCache,
         plans: &[(R, Plan<'_>)],
         outcomes: &[AppendOutcome],
         skipped: &Skipped,
     ) {
-        let mut run: Option<StoredMessages<'_>> = None;
-        let mut rest = outcomes;
+        // Consecutive sends to one topic are merged into one update. Delayed messages (`SCHEDULE_TOPIC`) are counted by
+        // queue, so they are merged only within a queue.
+        let mut merged: Option<StoredMessages<'_>> = None;
+        let mut uncounted = outcomes;
         for (_, plan) in plans {
-            let first = outcomes.len() - rest.len();
-            let (outcomes_of_plan, remaining) = rest.split_at(plan.count.min(rest.len()));
-            rest = remaining;
+            let first_index = outcomes.len() - uncounted.len();
+            let (outcomes_of_plan, remaining) = uncounted.split_at(plan.count.min(uncounted.len()));
+            uncounted = remaining;
             let mut sizes = Sizes::default();
-            for (index, outcome) in (first..).zip(outcomes_of_plan) {
+            for (index, outcome) in (first_index..).zip(outcomes_of_plan) {
                 if let Ok(result) = outcome
                     && !skipped.contains_key(&index)
                 {
@@ -36,14 +41,14 @@ impl Sends {
             if sizes.bytes == 0 {
                 continue;
             }
-            match &mut run {
-                Some(run)
-                    if run.topic == plan.topic
-                        && (run.queue_id == plan.queue_id || run.topic != SCHEDULE_TOPIC)
-                        && run.ordered == plan.ordered =>
+            match &mut merged {
+                Some(merged)
+                    if merged.topic == plan.topic
+                        && (merged.queue_id == plan.queue_id || merged.topic != SCHEDULE_TOPIC)
+                        && merged.ordered == plan.ordered =>
                 {
-                    run.calls += 1;
-                    run.sizes.join(&sizes);
+                    merged.calls += 1;
+                    merged.sizes.join(&sizes);
                 }
                 other => {
                     let next = StoredMessages {
@@ -59,7 +64,7 @@ impl Sends {
                 }
             }
         }
-        if let Some(done) = run {
+        if let Some(done) = merged {
             cache.count_messages(&self.stats, &done);
         }
     }

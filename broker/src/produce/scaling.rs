@@ -1,5 +1,6 @@
-//! Refuses sends while a topic is paused for a change of its queue count, or while this broker set (a master and its
-//! slaves) is being drained. Changing the routes is not enough, because producers cache them for 30 s.
+//! Refuses sends during two scaling operations: while a topic is paused for a change of its queue count, and while this
+//! broker set (a master and its slaves) is being drained for removal. Taking the queues out of the topic's route is not
+//! enough, because producers cache routes for 30 s.
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::internal::catalog::entries::SetState;
@@ -11,11 +12,13 @@ use crate::base::Refusal;
 use super::Sends;
 
 impl Sends {
-    /// Checks a send against the states of topic and set in the catalog, the cluster-wide metadata. A draining set
-    /// accepts sends to existing topics until it is sealed (closed to new messages). It always accepts retries, dead
-    /// letters and replies. `is_new` means that the send would create the topic.
+    /// Checks a send against the states of its topic and of this set, as recorded in the catalog (the cluster-wide
+    /// metadata).
+    ///
+    /// A draining set always accepts retries, dead letters and replies. It accepts other sends only to existing topics,
+    /// and only until it is sealed (closed to new messages).
     #[cold]
-    pub(super) fn check_scaling(&self, topic: &str, is_new: bool) -> Result<(), Refusal> {
+    pub(super) fn check_scaling(&self, topic: &str, creates_topic: bool) -> Result<(), Refusal> {
         let refuse = |why: String| Err(Refusal::unavailable(RefusalKind::StaleRoute, why));
         let catalog = &self.log.tables().catalog;
         if catalog.is_paused(topic) {
@@ -23,15 +26,17 @@ impl Sends {
                 "Topic {topic} is paused while its queues change, to keep the order: send again later"
             ));
         }
-        let set = &self.identity.name;
-        let entry = catalog.broker_set(set).unwrap_or_default();
+        let set_name = &self.identity.name;
+        let set_entry = catalog.broker_set(set_name).unwrap_or_default();
         let is_retry_or_reply =
             || is_retry_or_dlq_topic(topic) || topic == name::reply_topic(&self.identity.cluster);
-        match entry.state {
+        match set_entry.state {
             SetState::Active => Ok(()),
-            SetState::Draining if !(entry.sealed || is_new) || is_retry_or_reply() => Ok(()),
+            SetState::Draining if !(set_entry.sealed || creates_topic) || is_retry_or_reply() => {
+                Ok(())
+            }
             state => refuse(format!(
-                "Set {set} is {state}: send to another set, or see `mqadmin broker resume`"
+                "Set {set_name} is {state}: send to another set, or see `mqadmin broker resume`"
             )),
         }
     }

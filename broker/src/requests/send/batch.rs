@@ -114,7 +114,7 @@ impl<'b> Batch<'b> {
         timer.stage();
         self.buffers.messages = recycle_list(messages);
         let counters = &mut self.buffers.put_stats;
-        sends.count(counters, &self.plans, &self.outcomes, &self.skipped);
+        sends.record_stats(counters, &self.plans, &self.outcomes, &self.skipped);
         for (planned, existing) in self.already_stored.drain(..) {
             self.plans.push(planned);
             self.outcomes.push(Ok(existing));
