@@ -1,5 +1,6 @@
-//! Applies the consume-rate quotas of groups and accounts to pulls and receives. A request reserves messages from each
-//! quota's token bucket (`Meter`) before delivery, and returns what it has not used.
+//! Applies the consume-rate quotas of groups and accounts to pulls and receives (RocketMQ's POP). Before delivery, a
+//! request reserves one token per message from each quota's token bucket (`Meter`). It gets either a `Grant`, which
+//! refunds the unused tokens, or `Exceeded`, which says when to retry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,24 +11,28 @@ use tokio::time::Instant;
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Owner, QuotaKind, Quotas};
 
-/// One answer gets at most the per-second limit divided by this, so that queues and consumers share the quota fairly.
+/// One request is granted at most the per-second limit divided by this, so that queues and consumers share the quota
+/// fairly.
 const GRANTS_PER_SECOND: i64 = 10;
-/// Throttled requests retry after a random extra delay of up to this, which gives each the same chance. It is shorter
-/// than the bucket's burst time, so no quota is wasted.
+/// The maximum random delay added before a throttled request retries, so that all waiting requests have the same
+/// chance. A bucket takes longer than this to fill up, so the delay wastes no tokens.
 const RETRY_JITTER: Duration = Duration::from_millis(100);
-/// Bounds the time until a throttled request notices a changed quota or a revoked right.
+/// The maximum wait before a retry, without jitter, so that a throttled request soon notices a changed quota or a
+/// revoked permission.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// A reservation for delivering up to `count` messages. Dropping it returns the unused part.
 #[derive(Debug)]
 pub(crate) struct Grant {
+    /// The buckets of the group and of the account. `None` where there is no quota.
     meters: [Option<Arc<Meter>>; 2],
     pub(crate) count: usize,
     used: AtomicUsize,
 }
 
 impl Quotas {
-    /// Reserves from 1 to `requested` messages. `None` if no quota applies to this consumer.
+    /// Reserves from 1 to `requested` messages. Returns `None` if no quota applies to this consumer, and fails if a
+    /// quota is exhausted.
     pub(crate) fn grant(
         &self,
         group: &str,
@@ -55,6 +60,7 @@ impl Quotas {
 }
 
 impl Grant {
+    /// Records how many of the reserved messages were delivered.
     pub(crate) fn set_used(&self, count: usize) {
         self.used.store(count, Ordering::Relaxed);
     }
@@ -70,7 +76,7 @@ impl Drop for Grant {
 
 impl Exceeded {
     /// When a throttled pull or receive should check the quota again.
-    pub(crate) fn next_try(&self) -> Instant {
+    pub(crate) fn retry_at(&self) -> Instant {
         Instant::now() + self.wait.min(MAX_BACKOFF) + RETRY_JITTER.mul_f64(fastrand::f64())
     }
 }

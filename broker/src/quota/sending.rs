@@ -18,17 +18,18 @@ const FREE_PROPERTY_BYTES: usize = 512;
 pub(crate) struct SendQuotas([Option<Arc<Meter>>; 4]);
 
 impl Quotas {
-    /// `None` if nothing limits these sends.
+    /// Returns the quotas that apply when `account` sends to `topic`, or `None` if there are none.
     pub(crate) fn of_sends(&self, topic: &str, account: Option<&str>) -> Option<SendQuotas> {
         let topics = &self.log.tables().topics;
+        // A topic's quotas are set in its attributes, so a topic without attributes has none.
         let has_attributes =
             topics.with_entry(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
         // Retry and dead-letter topics are exempt: consumers send failed messages there.
         if (!has_attributes && account.is_none()) || is_retry_or_dlq_topic(topic) {
             return None;
         }
-        let topic_meter = |key| has_attributes.then(|| self.meter(Owner::Topic, topic, key))?;
-        let account_meter = |key| self.meter(Owner::Account, account?, key);
+        let topic_meter = |kind| has_attributes.then(|| self.meter(Owner::Topic, topic, kind))?;
+        let account_meter = |kind| self.meter(Owner::Account, account?, kind);
         let meters = [
             topic_meter(QuotaKind::SendRate),
             topic_meter(QuotaKind::SendBytes),
@@ -47,21 +48,21 @@ impl SendQuotas {
         check_all(&self.0, Instant::now())
     }
 
-    /// Counts a valid send of `count` messages.
+    /// Charges a validated send of `count` messages to each quota.
     pub(crate) fn charge(&self, header: &SendMessageRequest<'_>, body: &[u8], count: usize) {
         for meter in self.0.iter().flatten() {
             let amount = if meter.key == QuotaKind::SendBytes {
-                counted_bytes(header, body)
+                charged_bytes(header, body)
             } else {
                 count
             };
-            // Sends reserve no tokens in advance, hence the 0.
+            // The arguments are the reserved tokens to refund and the used tokens to charge. Sends reserve none.
             meter.settle(0, amount);
         }
     }
 }
 
-fn counted_bytes(header: &SendMessageRequest<'_>, body: &[u8]) -> usize {
+fn charged_bytes(header: &SendMessageRequest<'_>, body: &[u8]) -> usize {
     let header_property_bytes = header.properties.map_or(0, str::len);
     let message_bytes = |body: &[u8], properties: usize| {
         body.len() + properties.saturating_sub(FREE_PROPERTY_BYTES)

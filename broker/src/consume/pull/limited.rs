@@ -124,7 +124,7 @@ impl PullPlan {
             .waits_until
             .map_or(earliest, |until| until.max(earliest));
         while Instant::now() < deadline {
-            let pause = sleep_until(exceeded.next_try().min(deadline));
+            let pause = sleep_until(exceeded.retry_at().min(deadline));
             let is_stopping = pulls.stopping.run_until_cancelled(pause).await.is_none();
             if is_stopping
                 || responder.connection().is_closed()

@@ -326,7 +326,7 @@ impl GroupWorker {
                 Err(exceeded) => {
                     exceeded.count_limited();
                     self.throttled
-                        .push((request.rights.clone(), exceeded.next_try()));
+                        .push((request.rights.clone(), exceeded.retry_at()));
                     index += 1;
                     continue;
                 }
