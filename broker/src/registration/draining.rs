@@ -16,9 +16,10 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
         return;
     }
     let is_retired = state == SetState::Retired;
-    // A registration of one topic must not become an empty one, which would count as the whole table.
+    // Name servers treat a registration of exactly one topic as an incremental update, but an empty one as the broker's
+    // complete topic table. So never remove the only topic.
     if topics.len() > 1 {
-        // Hide the auto-create template, because proxies create topics at all sets that have it.
+        // Hide the template topic for auto-creation, because proxies create new topics at every set that has it.
         topics.remove(name::AUTO_CREATE_TOPIC);
         topics.retain(|topic, _| !is_retired || name::is_system_topic(topic));
     }
@@ -28,7 +29,8 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
     {
         let topic = Arc::make_mut(&mut topic.base);
         topic.perm &= if is_retired { 0 } else { !perm::WRITE };
-        // Clear the queue count too: strictly ordered producers ignore the permission, and `addWritePerm` restores it.
+        // Clearing the write permission is not enough: strictly ordered producers ignore it, and the admin command
+        // `addWritePerm` sets it again. So also register no writable queues.
         topic.write_queue_nums = 0;
     }
 }
