@@ -17,21 +17,21 @@ use crate::services::Broker;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One member's progress in one topic.
-struct Progress {
+struct MemberProgress {
     topic: String,
     group: String,
     /// Empty if the member has not answered, so that all messages count as unread.
     offsets: BTreeMap<MessageQueue, i64>,
 }
 
-pub(super) struct Broadcasters(Vec<Progress>);
+pub(super) struct BroadcastOffsets(Vec<MemberProgress>);
 
-impl Broadcasters {
+impl BroadcastOffsets {
     /// Queries the members for the topics that pass `includes_topic`. Blocks until all have answered or timed out.
     pub(super) fn ask(broker: &Broker, includes_topic: impl Fn(&str) -> bool) -> Self {
         let mut queries = Vec::new();
-        for name in broker.clients.consumer_groups() {
-            let group = broker.clients.group(&name);
+        for group_name in broker.clients.consumer_groups() {
+            let group = broker.clients.group(&group_name);
             let Some(group) = group.filter(|group| group.model == Some(MessageModel::Broadcasting))
             else {
                 continue;
@@ -42,7 +42,7 @@ impl Broadcasters {
                 .filter(|topic| includes_topic(topic))
             {
                 queries.extend(group.members.iter().map(|member| {
-                    ask_member(member.connection.clone(), topic.clone(), name.clone())
+                    ask_member(member.connection.clone(), topic.clone(), group_name.clone())
                 }));
             }
         }
@@ -57,8 +57,8 @@ impl Broadcasters {
             .map(|member| &member.group)
     }
 
-    /// The offset of the slowest member. `None`: the group does not broadcast.
-    pub(super) fn position(&self, group: &str, queue: &MessageQueue) -> Option<i64> {
+    /// The offset of the group's slowest member in `queue`. `None` if no broadcasting member reads the queue's topic.
+    pub(super) fn min_offset(&self, group: &str, queue: &MessageQueue) -> Option<i64> {
         self.0
             .iter()
             .filter(|member| member.group == group && member.topic == queue.topic)
@@ -67,17 +67,17 @@ impl Broadcasters {
     }
 }
 
-async fn ask_member(connection: Connection, topic: String, group: String) -> Progress {
+async fn ask_member(connection: Connection, topic: String, group: String) -> MemberProgress {
     let header = GetConsumerStatusRequest {
         topic: &topic,
         group: &group,
         client_addr: None,
     };
-    let question = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
+    let status_request = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)
         .with_serialize(connection.peer_serialize());
-    let answer = connection.call(question, ANSWER_TIMEOUT).await.ok();
+    let answer = connection.call(status_request, ANSWER_TIMEOUT).await.ok();
     let status = answer.and_then(|answer| GetConsumerStatusBody::from_json(&answer.body).ok());
-    Progress {
+    MemberProgress {
         topic,
         group,
         offsets: status.unwrap_or_default().message_queue_table,

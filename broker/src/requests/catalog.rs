@@ -1,5 +1,6 @@
 //! Admin requests about the membership of this broker set (a master and its slaves) in the catalog, the cluster-wide
-//! metadata that the name servers keep.
+//! settings that the name servers keep. To join, `mqadmin` exports the set's local settings, merges them into the
+//! catalog, and sends a join request. From then on the set *follows* the catalog: it applies the catalog's changes.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Reports whether this broker follows the catalog, and which entries it has not applied (code 31110).
+/// Handles `GET_CATALOG_STANDING`: reports whether this broker follows the catalog, and which entries it has not
+/// applied yet (`pending`). Entries that the requester may not see are omitted.
 pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut report = broker.catalog.report();
     report.pending.retain(|key, _| match Kind::split(key) {
@@ -26,7 +28,7 @@ pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(report.to_wire()))
 }
 
-/// Returns this set's settings, including passwords (code 31111).
+/// Handles `GET_SET_SETTINGS`: returns this set's settings, including passwords.
 pub(super) fn settings(
     broker: &Arc<Broker>,
     request: &Command,
@@ -34,8 +36,9 @@ pub(super) fn settings(
     let (broker, owned_request) = (broker.clone(), request.clone());
     Ok(PendingResponse::deferred(request, async move {
         let settings = broker.catalog.export_settings().await?;
-        // Check the sender only now, because catching up with the catalog may have deleted that user. Non-admins can
-        // also get here through an IP white list.
+        // With access control on, require an admin's signature: an IP white list can let non-admins get this far. Check
+        // after the export, because the export first catches up with the catalog, which may delete the sender's
+        // account.
         if broker
             .access
             .as_ref()
@@ -48,7 +51,7 @@ pub(super) fn settings(
     }))
 }
 
-/// Makes this set join the catalog, or reports the conflict that prevents it (code 31112).
+/// Handles `JOIN_CATALOG`: makes this set follow the catalog, or reports the conflict that prevents it.
 pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     // The parse error is discarded, because it could quote a password.
     let join = Join::from_json(&request.body)
@@ -60,6 +63,8 @@ pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingRes
         Ok(match broker.catalog.join(&join).await? {
             Ok(change) => {
                 let answer = success(&owned_request).with_body(broker.catalog.report().to_wire());
+                // Answer once the change is durable, and after a brief wait for the topics to be registered with the
+                // name servers.
                 PendingResponse::after(change, answer).and_registered(true)
             }
             Err(conflict) => conflict.to_answer(&owned_request).into(),

@@ -1,6 +1,9 @@
-//! Decides which requests a broker serves while it has not caught up with the catalog, or has yet to join it. The
-//! catalog is the cluster-wide metadata on the name servers, including the users. Other requests wait briefly, and are
-//! refused if the broker is still behind.
+//! Decides which requests a broker serves while its copy of the catalog may be outdated, or before its broker set (a
+//! master and its slaves) has joined the catalog. The catalog is the cluster-wide metadata on the name servers,
+//! including the ACL users.
+//!
+//! Exempt requests are served at once. All others wait briefly for the broker to catch up, and are then admitted or
+//! refused. A `Trait` is a category of request codes; "served early" means before the broker has caught up.
 
 use std::time::Duration;
 
@@ -16,8 +19,9 @@ use crate::services::Broker;
 
 use super::access;
 
-/// How long requests wait for the broker to catch up. A request may be delayed by twice this, because its connection is
-/// not read while earlier requests wait. The total must stay below the 1 s by which a proxy lets a receive be late.
+/// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so the next
+/// request can be delayed by twice this time. That must stay below 1 s, the extra time that the gRPC proxy allows for
+/// the answer to a receive (POP) request.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
 /// Whether a request is served without waiting: master and slaves need it to catch up, or an operator needs it for
@@ -25,18 +29,19 @@ pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
     let broker_account = broker.account.as_ref().map(|account| account.access_key());
     // A master and its slaves recognise each other by signing with the same account.
-    let is_from_set = broker.access.is_none() || command.ext.get(ACCESS_KEY) == broker_account;
+    let is_from_own_broker_set =
+        broker.access.is_none() || command.ext.get(ACCESS_KEY) == broker_account;
     Trait::ServedEarly.applies_to(command.code)
-        || is_from_set && Trait::ServedEarlyToSet.applies_to(command.code)
+        || is_from_own_broker_set && Trait::ServedEarlyToSet.applies_to(command.code)
 }
 
 /// Whether a request that has waited is served.
-pub(super) fn admits(broker: &Broker, source: Source, command: &Command) -> bool {
+pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.
         Phase::Current | Phase::Stale => true,
-        // Allow only role changes, since catching up may require a new master first. The wait has given the broker time
-        // to get the catalog's users.
+        // Still catching up. Allow only changes of master, since the broker may need a new master in order to catch up.
+        // These requests are not exempt from the wait, which gives the broker time to fetch the current users first.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
             // The broker has yet to join the catalog. Exclude the requests of producers and consumers by their code,

@@ -1,5 +1,5 @@
-//! The dry run of a retention change (code 31080): counts the messages that a change of a topic's attributes, or of the
-//! broker's settings, would expire.
+//! Handles `PREVIEW_EXPIRY`, the dry run of a retention change: counts the messages that the change would expire.
+//! A *reduction* is the shortening of one topic's retention time from `old_hours` to `new_hours`.
 
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, success};
 
+/// If the header names a topic, previews a change of that topic's attributes. Otherwise previews the broker settings in
+/// the body, which may affect many topics.
 pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: PreviewExpiryRequest<'_> = request.header()?;
     let mut reductions = if let Some(topic) = header.topic {

@@ -1,5 +1,7 @@
-//! Registers filter servers: code 301 (`FilterServerManager` of RocketMQ 4.9.8). A connection registers one address, and repeats this
-//! to keep it. Changes of the list are sent to the name servers at once.
+//! Handles the registration of filter servers: separate processes that filter this broker's messages for consumers
+//! (`FilterServerManager` of RocketMQ 4.9.8). Each registers its address over its connection, and repeats the request
+//! periodically to stay registered. When the list changes, `registration.changed()` makes the broker send it to the
+//! name servers at once.
 
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
@@ -11,8 +13,9 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// Registers a filter server, or refreshes its registration (code 301). mini-MQ's filter servers add the field
-/// `JUDGES`, which says that they can run deployed (user-uploaded) filters.
+/// Handles `REGISTER_FILTER_SERVER`: adds a filter server, or refreshes its registration. mini-MQ's filter servers,
+/// unlike RocketMQ's, send the header field `JUDGES`, which says that they can run the filters that users have
+/// uploaded.
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;
@@ -27,6 +30,7 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         &cx.rights,
         (header.filter_server_addr, request.ext.get(JUDGES).is_some()),
     )? {
+        // The registration is new, not just a refresh.
         tracing::info!(
             address = header.filter_server_addr,
             "filter server registered"
@@ -39,8 +43,8 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_id: broker.config.get().broker.broker_id,
     };
     let mut answer = success(request).with_header(&answer);
-    // Tell the filter server if this broker allows anonymous clients. Only mini-MQ's filter servers understand that
-    // field.
+    // Tell the filter server if this broker allows anonymous clients. Only mini-MQ's filter servers, recognized by
+    // `JUDGES`, understand `OPEN_ACCESS_FIELD`.
     if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
         answer.ext.push(OPEN_ACCESS_FIELD, "true");
     }

@@ -15,16 +15,19 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 use super::settings::SettingChange;
 
-/// Parses a request to create or update one group (code 200).
-pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+/// Parses a request to create or update one group.
+pub(super) fn parse_update(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let group = FullGroup::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
     Ok(SettingChange::Groups(vec![group]))
 }
 
-/// Parses a request to create or update several groups (code 225 of RocketMQ 5.x).
-pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+/// Parses the RocketMQ 5.x request to create or update several groups.
+pub(super) fn parse_update_list(
+    broker: &Broker,
+    request: &Command,
+) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = GroupsToSet::from_json(&request.body).map_err(|error| {
         Refusal::error(format!(
@@ -34,7 +37,7 @@ pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChan
     Ok(SettingChange::Groups(list.groups))
 }
 
-/// Returns the settings of all groups that the caller may list (code 201).
+/// Returns the settings of all groups that the caller may list.
 pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.groups.to_body();
     body.subscription_group_table
@@ -42,17 +45,19 @@ pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Parses a request to delete a group (code 207).
-pub(super) fn delete(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
+/// Parses a request to delete a group.
+pub(super) fn parse_delete(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;
     Ok(SettingChange::DeleteGroup {
         group: header.group_name.to_owned(),
+        // Clients send this option under either of two names.
         removes_offsets: header.remove_offset || header.clean_offset == Some(true),
     })
 }
 
-/// Returns the settings of one group (code 352 of RocketMQ 5.x). Unlike RocketMQ 5.3, does not create a missing group.
+/// Answers the RocketMQ 5.x request for the settings of one group. Unlike RocketMQ 5.3, does not create a missing
+/// group.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetSubscriptionGroupConfigRequest<'_> = request.header()?;
     let Some(group) = broker.groups.entry(header.group) else {

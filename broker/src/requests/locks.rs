@@ -1,5 +1,6 @@
-//! Requests with which ordered consumers lock and unlock queues. Both run on the connection's task, so they take effect
-//! in the order in which they were sent.
+//! Requests with which consumers lock and unlock queues, so that only one member of a group reads a queue and messages
+//! stay in order. Both handlers run on the connection's task, so requests take effect in the order in which they were
+//! sent. An answer is sent once the change of the locks is durable.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};
@@ -30,8 +31,11 @@ fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
     Ok(body)
 }
 
-/// Locks queues, and returns those that were granted (code 41). With `FROM_FORMER_MEMBERS`, also takes over the locks
-/// of clients that have left the group.
+/// Handles `LOCK_BATCH_MQ`: locks queues, and answers with those that were granted.
+///
+/// Normally another client's lock can be taken only after it expires. If the request has the header field
+/// `FROM_FORMER_MEMBERS`, locks whose holders are not among the group's current members are taken at once. The answer
+/// echoes the field to show that this broker supports it.
 pub(crate) fn lock(
     cx: &RequestContext<'_, '_>,
     request: &Command,
@@ -54,7 +58,7 @@ pub(crate) fn lock(
     ))
 }
 
-/// Releases queue locks (code 42).
+/// Handles `UNLOCK_BATCH_MQ`: releases queue locks.
 pub(crate) fn unlock(
     cx: &RequestContext<'_, '_>,
     request: &Command,

@@ -61,7 +61,7 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
     let mut plan = cx
         .broker
         .pulls
-        .begin(&request, &mut cx.session.gets, &config)?;
+        .begin(&request, &mut cx.session.pull_stats, &config)?;
     let outcome = decide(cx, &command, &header, &config, &mut plan);
     respond(cx, command.id(), &config, plan, outcome);
     Ok(())

@@ -12,9 +12,11 @@ use crate::services::Broker;
 
 use super::context::{Handled, success};
 
-/// Code 31008: for each queue, the messages in flight and waiting, the time of the oldest, and whether the group is at
-/// its in-flight limit.
+/// Handles `GET_RECEIVED_QUEUES`. Returns for each queue the numbers of messages in flight (delivered but
+/// unacknowledged) and waiting for delivery, the store time of the oldest, and whether the group is at its in-flight
+/// limit.
 pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    // This request reuses another request's header, since it needs only the group name.
     let group = request
         .header::<GetConsumerListByGroupRequest<'_>>()?
         .consumer_group;
@@ -27,13 +29,14 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
         .remaining_capacity(group, &broker.config.get())
         <= 0;
     for topic in topics {
+        // Whether this is a FIFO topic that the group has consumed without ordering.
         let unordered = broker
             .receives
             .workers
             .unordered
             .lock()
             .contains(&(group.into(), topic.clone()));
-        for id in broker
+        for queue_id in broker
             .log
             .tables()
             .in_flight
@@ -41,22 +44,22 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
                 topic_state.queues.keys().copied().collect::<Vec<_>>()
             })
         {
-            let Some(mut stats) = broker.positions.receive_stats(group, &topic, id) else {
+            let Some(mut stats) = broker.positions.receive_stats(group, &topic, queue_id) else {
                 continue;
             };
-            let stored = broker.archive_reads.store_time_or_estimate(
+            let oldest_store_time = broker.archive_reads.store_time_or_estimate(
                 &broker.store,
                 &topic,
-                id,
+                queue_id,
                 stats.oldest_offset,
             );
             // 0 if the time is unknown, or the queue has no unfinished message.
-            stats.oldest_timestamp = stored
+            stats.oldest_timestamp = oldest_store_time
                 .ok()
                 .flatten()
                 .filter(|_| stats.in_flight + stats.waiting > 0)
                 .unwrap_or(0);
-            stats.queue = MessageQueue::new(&*topic, &broker.identity.name, id);
+            stats.queue = MessageQueue::new(&*topic, &broker.identity.name, queue_id);
             stats.unordered = unordered;
             stats.at_limit = at_limit;
             queues.push(stats);

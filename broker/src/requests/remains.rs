@@ -1,7 +1,7 @@
-//! Handles the admin request (code 31125) that counts the messages that would be lost if this broker set (a master and
-//! its slaves), or some of its queues, were removed. These *remains* are unconsumed, in-flight (received in pop mode
-//! but not acknowledged), delayed, uncommitted and dead-lettered messages, and those that belong in the *archive*, the
-//! long-term storage.
+//! Handles the admin request `COUNT_REMAINS`, which counts the messages that would be lost if this broker set (a master
+//! and its slaves), or some of its queues, were removed. These *remains* are unconsumed, in-flight (received in pop
+//! mode but not acknowledged), delayed, uncommitted and dead-lettered messages, and those that belong in the *archive*,
+//! the long-term storage.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 use crate::waiting::Census;
 
-use super::broadcasters::Broadcasters;
+use super::broadcasters::BroadcastOffsets;
 use super::context::{Handled, success};
 
 /// How long a count waits for the messages already in the commit log to be dispatched to their consume queues.
@@ -35,9 +35,9 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     let query = RemainsQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let is_whole_set = query.first_queues.is_none();
     let mut topics = query.first_queues.unwrap_or_else(|| all_topics(broker));
-    let mut counter = Counter {
+    let mut counter = RemainsCounter {
         broker,
-        broadcasters: Broadcasters::ask(broker, |topic| topics.contains_key(topic)),
+        broadcasters: BroadcastOffsets::ask(broker, |topic| topics.contains_key(topic)),
         stored_queues: if query.with_removed_queues {
             broker.store.log_store().queue_counts()
         } else {
@@ -54,25 +54,29 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .get(topic)
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
-        // `census` counts the messages that wait in internal queues: delayed, timed and uncommitted ones. Its second
-        // call adds those stored since the first.
+        // `extend_census` counts the messages that wait in the broker's internal queues: delayed, timed and uncommitted
+        // ones. Its second call adds only those stored since the first.
         //
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
         // to the dead letters. Counting in that same order may see a message twice, but cannot miss it.
-        let mut census = Census::default();
+        let mut internal_counts = Census::default();
         wait_for_dispatch(broker)?;
-        broker.waiting.extend_census(&mut census, &is_counted)?;
+        broker
+            .waiting
+            .extend_census(&mut internal_counts, &is_counted)?;
         counter.count_unconsumed(&topics);
         wait_for_dispatch(broker)?;
-        broker.waiting.extend_census(&mut census, &is_counted)?;
-        counter.items.extend(census.into_items());
+        broker
+            .waiting
+            .extend_census(&mut internal_counts, &is_counted)?;
+        counter.items.extend(internal_counts.into_items());
         counter.count_retained(&topics)?;
         if is_whole_set || topics.keys().any(|topic| needs_archive(broker, topic)) {
             counter.report_unlisted_in_archive();
         }
         if is_whole_set {
             counter.report_wiped_store();
-            // Abandoned transactions are reported as dead letters.
+            // Transactions that the broker has stopped checking are reported as dead letters, from queue 0 up.
             counter.count_all(
                 RemainsKind::DeadLetters,
                 name::TRANS_CHECK_MAX_TIME_TOPIC,
@@ -80,6 +84,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
             );
         }
     }
+    // The answer also names the topics that have broadcasting consumers.
     topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
     let mut remains = Remains::default();
     remains.broadcast_topics = topics.into_keys().collect();
@@ -111,6 +116,7 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .1
         .into_iter()
         .map(|topic| topic.topic_name.clone());
+    // The name check fails for system topics.
     names
         .filter(|topic| broker.metadata.check_name(topic).is_ok())
         .map(|topic| (topic, 0))
@@ -134,25 +140,26 @@ fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> 
     found
 }
 
-struct Counter<'b> {
+/// Collects the items of the answer.
+struct RemainsCounter<'b> {
     broker: &'b Broker,
     /// The offsets that the members of broadcasting groups have reported.
-    broadcasters: Broadcasters,
+    broadcasters: BroadcastOffsets,
     /// The number of queues that the store has for each topic, including queues that were removed from the topic.
     stored_queues: BTreeMap<String, i32>,
     items: Vec<RemainingMessages>,
 }
 
 /// A queue that has messages.
-struct Queue {
+struct QueueRange {
     id: i32,
     offsets: Range<i64>,
 }
 
-impl Counter<'_> {
+impl RemainsCounter<'_> {
     fn count_unconsumed(&mut self, topics: &FirstQueues) {
         for (topic, &first_queue_id) in topics {
-            let queues = self.queues(topic, first_queue_id);
+            let queues = self.nonempty_queues(topic, first_queue_id);
             if queues.is_empty() {
                 continue;
             }
@@ -172,7 +179,7 @@ impl Counter<'_> {
     }
 
     /// Adds one group's waiting and in-flight messages in these queues.
-    fn count_group(&mut self, group: &str, topic: &str, queues: &[Queue]) {
+    fn count_group(&mut self, group: &str, topic: &str, queues: &[QueueRange]) {
         let Broker {
             positions,
             log,
@@ -192,25 +199,26 @@ impl Counter<'_> {
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
                 // Pop mode. Its stats lack the messages that are not in the consume queue yet.
-                Some(received) => {
-                    // The time at which the last in-flight message becomes visible again.
+                Some(pop_stats) => {
+                    // The time at which the last in-flight message becomes visible again. In-flight messages are
+                    // tracked in runs of consecutive offsets.
                     let due_ms =
                         log.tables()
                             .with_in_flight_queue((group, topic), queue.id, |pending| {
                                 pending.runs().map(|(_, run)| run.due_ms).max()
                             });
-                    in_flight.count += received.in_flight;
+                    in_flight.count += pop_stats.in_flight;
                     in_flight.ends_ms =
                         in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
-                    received.waiting + undispatched
+                    pop_stats.waiting + undispatched
                 }
                 // Pull mode.
                 None => {
                     let message_queue =
                         MessageQueue::new(topic, &self.broker.identity.name, queue.id);
-                    let reported = self.broadcasters.position(group, &message_queue);
-                    let position =
-                        reported.unwrap_or_else(|| positions.position(group, topic, queue.id));
+                    let broadcast_position = self.broadcasters.min_offset(group, &message_queue);
+                    let position = broadcast_position
+                        .unwrap_or_else(|| positions.position(group, topic, queue.id));
                     end - position.max(start)
                 }
             };
@@ -219,23 +227,26 @@ impl Counter<'_> {
                 lag.ends_ms = lag.ends_ms.max(self.expiry_ms(topic, queue.id, end - 1));
             }
         }
-        self.add(lag);
-        self.add(in_flight);
+        self.add_if_nonempty(lag);
+        self.add_if_nonempty(in_flight);
     }
 
     /// Counts the messages that must be kept although no consumer waits for them: dead letters and archived topics.
     fn count_retained(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
         for (topic, &first_queue_id) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
-                let unhandled = self.broker.retries.unhandled_letters(group)?;
-                let mut remainder = RemainingMessages::default();
-                remainder.kind = RemainsKind::DeadLetters;
-                remainder.topic = Some(topic.clone());
-                remainder.count = unhandled.iter().map(|range| range.end - range.start).sum();
-                remainder.ends_ms = unhandled
+                let unhandled_ranges = self.broker.retries.unhandled_letters(group)?;
+                let mut item = RemainingMessages::default();
+                item.kind = RemainsKind::DeadLetters;
+                item.topic = Some(topic.clone());
+                item.count = unhandled_ranges
+                    .iter()
+                    .map(|range| range.end - range.start)
+                    .sum();
+                item.ends_ms = unhandled_ranges
                     .last()
                     .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
-                self.add(remainder);
+                self.add_if_nonempty(item);
                 // The broker writes dead letters only to queue 0, but a producer may have sent directly to the others.
                 self.count_all(RemainsKind::DeadLetters, topic, 1);
             } else if needs_archive(self.broker, topic) && !topic.starts_with(name::RETRY_PREFIX) {
@@ -270,45 +281,45 @@ impl Counter<'_> {
     }
 
     fn add_unknown(&mut self, kind: RemainsKind) {
-        let mut remainder = RemainingMessages::default();
-        remainder.kind = kind;
-        remainder.is_count_unknown = true;
-        self.items.push(remainder);
+        let mut item = RemainingMessages::default();
+        item.kind = kind;
+        item.is_count_unknown = true;
+        self.items.push(item);
     }
 
     /// Adds all messages of the topic's queues from `first_queue_id` on.
     fn count_all(&mut self, kind: RemainsKind, topic: &str, first_queue_id: i32) {
-        let queues = self.queues(topic, first_queue_id);
-        let mut remainder = RemainingMessages::default();
-        remainder.kind = kind;
-        remainder.topic = Some(topic.to_owned());
-        remainder.count = queues
+        let queues = self.nonempty_queues(topic, first_queue_id);
+        let mut item = RemainingMessages::default();
+        item.kind = kind;
+        item.topic = Some(topic.to_owned());
+        item.count = queues
             .iter()
             .map(|queue| queue.offsets.end - queue.offsets.start)
             .sum();
-        remainder.ends_ms = queues
+        item.ends_ms = queues
             .iter()
             .filter_map(|queue| self.expiry_ms(topic, queue.id, queue.offsets.end - 1))
             .max();
-        self.add(remainder);
+        self.add_if_nonempty(item);
     }
 
-    fn add(&mut self, item: RemainingMessages) {
+    fn add_if_nonempty(&mut self, item: RemainingMessages) {
         if item.count > 0 {
             self.items.push(item);
         }
     }
 
     /// The topic's non-empty queues from `first_queue_id` on.
-    fn queues(&self, topic: &str, first_queue_id: i32) -> Vec<Queue> {
+    fn nonempty_queues(&self, topic: &str, first_queue_id: i32) -> Vec<QueueRange> {
         let Broker { store, topics, .. } = self.broker;
         let count = topics
             .queue_count(topic)
             .max(self.stored_queues.get(topic).copied().unwrap_or(0));
         let queue = |id| {
-            // The log also knows the messages that are not in their queue yet.
+            // Ask the commit log, which also counts messages that are not dispatched to their consume queue yet.
             let end = store.log_store().next_queue_offset(topic, id).get();
-            Queue {
+            QueueRange {
                 id,
                 offsets: store.reader().min_offset(topic, id).get().max(0)..end,
             }
@@ -319,6 +330,7 @@ impl Counter<'_> {
             .collect()
     }
 
+    /// The Unix time at which retention expires the message at `offset`. For an archived message this is an estimate.
     fn expiry_ms(&self, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
         let broker = self.broker;
         let stored_ms =

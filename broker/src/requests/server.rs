@@ -23,7 +23,7 @@ use minimq_protocol::internal::request_traits::{Trait, untruncated_code};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::{Peer, Refusal};
-use crate::requests::context::{Queued, Session};
+use crate::requests::context::{RequestAfterSends, Session};
 use crate::services::Broker;
 
 use super::clients::on_consumer_left;
@@ -48,7 +48,7 @@ impl BrokerService {
     /// Waits for the broker to catch up with the catalog, and then serves or refuses the held requests. Rights are
     /// checked after the wait, so that the catalog's users apply.
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
-        let held = session.held.take().unwrap_or_default();
+        let held = session.awaiting_catalog.take().unwrap_or_default();
         if !held.is_empty() {
             self.broker
                 .catalog
@@ -57,7 +57,7 @@ impl BrokerService {
         }
         for command in held {
             answers.answers_to(command.code);
-            if catching_up::admits(&self.broker, session.source(), &command) {
+            if catching_up::is_admitted_after_wait(&self.broker, session.source(), &command) {
                 self.request(session, command, answers);
             } else {
                 catching_up::refuse(&self.broker, &command, answers);
@@ -70,7 +70,7 @@ impl BrokerService {
     async fn serve_queued(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let mut sends = std::mem::take(&mut session.sends.requests).into_iter();
         let mut appended_sends = 0;
-        for queued in std::mem::take(&mut session.queued) {
+        for queued in std::mem::take(&mut session.after_sends) {
             if queued.sends_before > appended_sends {
                 session
                     .sends
@@ -102,14 +102,14 @@ impl Service for BrokerService {
         session.timer.begin();
         // While the broker is behind the catalog, hold this read's requests for `serve_held`.
         if !self.broker.log.catch_up.serves() {
-            session.held.get_or_insert_default();
+            session.awaiting_catalog.get_or_insert_default();
         }
     }
 
     /// The fast path: if the frame is a send in the most common encoding (`UsualSend`), collects it without building a
     /// `Command`. If this returns false, the server parses the frame and calls `request`.
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
-        if session.held.is_some() {
+        if session.awaiting_catalog.is_some() {
             return false;
         }
         let send = match &self.broker.access {
@@ -130,7 +130,7 @@ impl Service for BrokerService {
                 .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
             return answers.answer(command.id(), answer);
         }
-        if let Some(held) = &mut session.held
+        if let Some(held) = &mut session.awaiting_catalog
             && !catching_up::is_exempt(&self.broker, &command)
         {
             return held.push(command);
@@ -141,7 +141,7 @@ impl Service for BrokerService {
                 || Trait::RemovesMessages.applies_to(command.code))
         {
             let sends_before = session.sends.requests.len();
-            return session.queued.push(Queued {
+            return session.after_sends.push(RequestAfterSends {
                 sends_before,
                 command,
             });
@@ -163,10 +163,10 @@ impl Service for BrokerService {
     }
 
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
-        if session.held.is_some() {
+        if session.awaiting_catalog.is_some() {
             Box::pin(self.serve_held(session, answers)).await;
         }
-        if !session.queued.is_empty() {
+        if !session.after_sends.is_empty() {
             // Boxed, so that this rarely used future does not enlarge every connection's task.
             Box::pin(self.serve_queued(session, answers)).await;
         }
@@ -291,14 +291,16 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::DELETE_TOPIC_IN_BROKER => cx.run_blocking_with_rights(command, topics::delete),
         request::PREVIEW_EXPIRY => cx.run_blocking_with_rights(command, expiry::preview),
         request::PURGE_TOPIC => cx.run_blocking(command, topics::purge),
-        request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => settings::serve(cx, command, groups::set),
+        request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
+            settings::serve(cx, command, groups::parse_update)
+        }
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
-            settings::serve(cx, command, groups::set_list)
+            settings::serve(cx, command, groups::parse_update_list)
         }
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
             cx.run_blocking_with_rights(command, groups::get_all)
         }
-        request::DELETE_SUBSCRIPTIONGROUP => settings::serve(cx, command, groups::delete),
+        request::DELETE_SUBSCRIPTIONGROUP => settings::serve(cx, command, groups::parse_delete),
         request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
         request::END_TRANSACTION => transactions::end(cx, &command),
         request::RESUME_CHECK_HALF_MESSAGE => cx.run_blocking(command, transactions::resume),
@@ -329,9 +331,13 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::QUERY_CORRECTION_OFFSET => {
             cx.run_blocking_with_rights(command, admin::correction_offsets)
         }
-        request::CLEAN_EXPIRED_CONSUMEQUEUE => cx.run_blocking(command, admin::expired_queues),
-        request::CLEAN_UNUSED_TOPIC => cx.run_blocking(command, admin::unused_topics),
-        request::DELETE_EXPIRED_COMMITLOG => cx.run_blocking(command, admin::expired_log),
+        request::CLEAN_EXPIRED_CONSUMEQUEUE => {
+            cx.run_blocking(command, admin::clean_expired_queues)
+        }
+        request::CLEAN_UNUSED_TOPIC => cx.run_blocking(command, admin::clean_unused_topics),
+        request::DELETE_EXPIRED_COMMITLOG => {
+            cx.run_blocking(command, admin::delete_expired_commit_log)
+        }
         request::GET_CONSUMER_RUNNING_INFO => admin::running_info(cx, command),
         request::CONSUME_MESSAGE_DIRECTLY => admin::consume_directly(cx, command),
         request::UPDATE_AND_CREATE_ACL_CONFIG => cx.run_blocking(command, access::update_account),

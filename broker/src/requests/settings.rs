@@ -89,7 +89,7 @@ impl SettingChange {
             request::UPDATE_AND_CREATE_TOPIC => success_default_remark(request),
             _ => success(request),
         };
-        let sender = AuthorizedRequest::of(request, rights);
+        let sender = AuthorizedRequest::new(request, rights);
         // Only the catalog can change other sets, so such a request never goes to the journal.
         let names_other_sets = matches!(
             self,

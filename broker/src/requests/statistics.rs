@@ -1,5 +1,5 @@
-//! The request for one statistics counter, by name and key, with its sum and rate over the last minute, hour and day
-//! (code 315).
+//! Handles `VIEW_BROKER_STATS_DATA`, which returns one counter's sum and rate over the last minute, hour and day. A
+//! counter is identified by a name, such as `GROUP_GET_LATENCY`, and a key, such as `topic@group`.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::statistics::UNUSED_STATS_NAMES;
 
 use super::context::success;
 
-/// Answers code 315 after checking that the caller may see the key's topic and group.
+/// Returns the requested counter, after checking that the caller may see the topic and group in its key.
 pub(super) fn view_with_rights(
     broker: &Arc<Broker>,
     request: &Command,
@@ -21,12 +21,12 @@ pub(super) fn view_with_rights(
 ) -> Result<Command, Refusal> {
     if !rights.is_admin() {
         let header: ViewBrokerStatsDataRequest<'_> = request.header()?;
-        require_key(rights, header.stats_name, header.stats_key)?;
+        require_rights_on_key(rights, header.stats_name, header.stats_key)?;
     }
     view(broker, request)
 }
 
-/// Answers code 315 without checking rights.
+/// Returns the requested counter without checking access rights.
 pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal> {
     let header: ViewBrokerStatsDataRequest<'_> = request.header()?;
     let name = header.stats_name;
@@ -43,7 +43,7 @@ pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal>
 }
 
 /// Requires the rights on what `key` names: `topic` or `topic@group`. Broker-wide counters need none.
-fn require_key(rights: &Rights, name: &str, key: &str) -> Result<(), Refusal> {
+fn require_rights_on_key(rights: &Rights, name: &str, key: &str) -> Result<(), Refusal> {
     if name.starts_with("BROKER_") {
         return Ok(());
     }

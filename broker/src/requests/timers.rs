@@ -1,4 +1,5 @@
-//! Requests about timed (scheduled) messages that are not delivered yet.
+//! The broker's request handlers that recall (cancel) and list timed messages: those scheduled for later delivery. The
+//! service `broker.waiting` does the work.
 
 use std::sync::Arc;
 
@@ -14,20 +15,23 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Recalls a timed message, so that it is never delivered (code 370).
+/// Recalls a timed message, so that it is never delivered. The answer is sent once the recall is durable.
 pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let (change, id) = broker.waiting.recall(&request.header()?)?;
-    // The stock client traces a recall only if the answer names the region (`DefaultRecallMessageTraceHook` of RocketMQ 5.5.0).
+    // RocketMQ's Java client traces a recall only if the answer names the region (`DefaultRecallMessageTraceHook` of
+    // RocketMQ 5.5.0).
     let answer = success(request)
         .with_header(&RecallMessageResponse { msg_id: &id })
         .with_ext(MSG_REGION, &broker.config.get().broker.region_id);
     Ok(PendingResponse::after(change, answer))
 }
 
-/// Lists a topic's pending messages that the caller may read (code 31004).
+/// Lists a topic's undelivered timed messages, as far as the caller may read them.
 pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetWaitingMessagesRequest<'_> = request.header()?;
     let mut list = broker.waiting.list(&header)?;
+    // A retry or dead-letter topic holds messages from other topics, so access is checked for each message. Its offset
+    // id gives its position in the commit log. A message that cannot be loaded is left out.
     if rights.checks_each_message_of(header.topic) {
         list.messages.retain(|listed| {
             let id = listed.offset_id.parse::<OffsetId>().ok();

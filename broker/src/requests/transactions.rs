@@ -1,4 +1,6 @@
-//! Requests that commit or roll back a transactional message, and that resume the checks of an abandoned transaction.
+//! The broker's request handlers for transactional messages. Such a *half message* stays invisible until its producer
+//! commits or rolls it back. The broker periodically *checks* an undecided transaction by asking a producer for the
+//! outcome, and eventually abandons it.
 
 use std::sync::Arc;
 
@@ -14,50 +16,57 @@ use crate::transaction::EndOutcome;
 
 use super::context::{PendingResponse, RequestContext, success, success_default_remark};
 
-/// Whether a request commits or rolls back.
+/// Whether an `END_TRANSACTION` request carries a decision, rather than reporting that the outcome is still unknown.
 pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
-    let how = command
+    let decision = command
         .ext
         .get("commitOrRollback")
-        .and_then(|how| how.parse().ok());
-    matches!(how, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
+        .and_then(|decision| decision.parse().ok());
+    matches!(decision, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
 }
 
-/// Ends a transaction (code 37). If it had ended before, the answer says whether the outcomes conflict. Blocks this
-/// thread if the log has to wait for its next file.
+/// Handles `END_TRANSACTION`: commits or rolls back a transaction. Blocks this thread if the commit log has to wait for
+/// its next file to be created.
 pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<(), Refusal> {
-    let (broker, id) = (cx.broker, command.id());
+    let (broker, request_id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;
+    // `sdk_peer` is `Some` if the request was forwarded by a proxy for a gRPC client.
     let outcome = broker
         .transactions
         .end(&header, sdk_peer(command).is_some())?;
+    // As in RocketMQ, the answer to a rollback carries a placeholder remark, and the answer to a commit has none.
     let answer = if header.commit_or_rollback == TRANSACTION_COMMIT {
         success(command)
     } else {
         success_default_remark(command)
     };
     match outcome {
-        // Not decided: there is nothing to do and nothing to answer.
+        // The producer does not know the outcome yet: there is nothing to store and nothing to answer.
         EndOutcome::Undecided => {}
+        // Answer once the decision is durable.
         EndOutcome::Stored(change) => {
-            PendingResponse::after(change, answer).send(broker, id, cx.answers)
+            PendingResponse::after(change, answer).send(broker, request_id, cx.answers)
         }
+        // The transaction had already ended. Compare the two decisions in the background, and refuse this one if they
+        // conflict.
         EndOutcome::Repeated(repeated) => {
-            let responder = cx.answers.later(id);
+            let responder = cx.answers.later(request_id);
             let broker = broker.clone();
             spawn(async move {
                 let checked = repeated
                     .check(&broker.transactions, &broker.admin_permits)
                     .await;
-                responder
-                    .respond(checked.map_or_else(|refusal| refusal.to_answer(id), |()| answer));
+                responder.respond(
+                    checked.map_or_else(|refusal| refusal.to_answer(request_id), |()| answer),
+                );
             });
         }
     }
     Ok(())
 }
 
-/// Resumes the checks of a transaction that the broker had abandoned as undecided (code 323).
+/// Resumes the checks of a transaction that the broker had abandoned as undecided. The answer is sent once that change
+/// is durable.
 pub(super) fn resume(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: ResumeCheckHalfMessageRequest<'_> = request.header()?;

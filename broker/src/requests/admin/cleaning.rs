@@ -1,5 +1,8 @@
 //! Admin requests that free disk space: they delete expired consume queues, the queues of unknown topics, and expired
 //! commit log files.
+//!
+//! The *journal* consists of the metadata changes, such as topic deletions, that a master writes into its commit log
+//! and thereby replicates to its slaves.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,8 +16,9 @@ use crate::state::Change;
 
 use super::super::context::{Handled, may_leave_to_master, success};
 
-/// Code 306: deletes the files of queues whose messages have all expired. The queues' offsets are not reset.
-pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
+/// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: deletes the files of queues whose messages have all expired. The queues'
+/// offsets are not reset.
+pub(crate) fn clean_expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = broker
         .store
         .clean_expired_queues()
@@ -26,22 +30,22 @@ pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled
     Ok(success(request))
 }
 
-/// Code 316: deletes the queues of topics that are not in the topic table.
-pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
+/// Handles `CLEAN_UNUSED_TOPIC`: deletes the queues of topics that are not in the topic table.
+pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
     } else if broker.log.journal.is_source_of_tables() {
-        // Refuse if the sender may have mistaken this slave for the master.
+        // This slave follows its master's journal, and leaves the deletion to the master. If the sender may have
+        // mistaken it for the master, nobody would delete, so refuse.
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }
-        // This slave gets its topics from the metadata journal, and its topic table may lag behind its log. So it must
-        // not decide what is unused.
+        // The slave's topic table may lag behind its commit log, so a new topic could look unused here.
         return Ok(
             success(request).with_remark("a slave deletes the queues that its master deletes")
         );
     } else {
-        // The master has no journal, so its deletions are not replicated. Delete locally.
+        // This is a slave whose master has no journal, so the master's deletions are not replicated. Delete locally.
         let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
         let deleted = broker.store.clean_unused_topics(&in_use);
         deleted
@@ -51,8 +55,9 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
     Ok(success(request))
 }
 
-/// Deletes through the replicated metadata journal. So no topic is created meanwhile, and master and slaves agree on
-/// the offsets if a topic is recreated later.
+/// Deletes the unused topics on a master, and returns their names. Holding the journal's writer keeps topics from being
+/// created meanwhile. The journal replicates the deletions, so master and slaves agree on the queue offsets if a topic
+/// is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;
     let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));
@@ -65,8 +70,9 @@ fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     Ok(unused)
 }
 
-/// Code 329: deletes expired log files at any hour.
-pub(crate) fn expired_log(broker: &Arc<Broker>, request: &Command) -> Handled {
+/// Handles `DELETE_EXPIRED_COMMITLOG`: deletes expired commit log files now, without waiting for the configured hour of
+/// the day. Refused while expiry is suspended.
+pub(crate) fn delete_expired_commit_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     if let Some(suspension) = broker.log.expiry_clock.suspension_reason() {
         return Err(Refusal::error(suspension));
     }

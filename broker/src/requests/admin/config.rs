@@ -99,7 +99,7 @@ pub(crate) fn update(
         ));
     }
     match request.ext.contains(CLUSTER_FIELD) {
-        true => update_cluster(broker, AuthorizedRequest::of(request, rights), &requested),
+        true => update_cluster(broker, AuthorizedRequest::new(request, rights), &requested),
         false => update_locally(broker, request, &requested),
     }
 }

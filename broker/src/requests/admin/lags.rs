@@ -1,5 +1,5 @@
-//! The admin request for consumer lag (code 31140). For each group and topic that the caller may see, it reports the
-//! number of unconsumed messages and the age of the oldest.
+//! Handles the admin request `GET_GROUP_LAGS`. For each consumer group and topic that the caller may see, it reports
+//! the number of unconsumed messages, the age of the oldest, and the rates of arrival and consumption.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use super::super::context::{Handled, success};
 
 pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let query = LagQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
+    // The settings of the requested group, or else of all groups.
     let groups = match &query.group {
         Some(group) => Vec::from_iter(broker.groups.get(group)),
         None => broker.groups.snapshot().1,
@@ -27,9 +28,13 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
         let name = settings.group_name.as_str();
         let mut topics = topics_of(broker, name);
         topics.retain(|topic| {
-            query.topic.as_ref().is_none_or(|only| only == topic)
+            query
+                .topic
+                .as_ref()
+                .is_none_or(|requested| requested == topic)
                 && rights.sees_group_in_topic(name, topic)
         });
+        // Each measurement also adds a sample to the lag history, from which the rates (`flow`) are computed.
         measurements.extend(
             topics
                 .into_iter()
@@ -51,6 +56,7 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
             group.topics.insert(measured.topic, lag);
         }
     }
+    // If the query names a topic, omit the groups that do not consume it.
     report
         .groups
         .retain(|_, group| query.topic.is_none() || !group.topics.is_empty());

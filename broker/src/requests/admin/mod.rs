@@ -1,6 +1,15 @@
-//! Handlers of admin requests (`AdminBrokerProcessor` of RocketMQ 4.9.8): configuration, consumer progress, statistics,
-//! clean-ups, backups, table dumps for slaves, and requests relayed to clients. Requests that change topics, groups or
-//! offsets have their own files in the parent module.
+//! Handlers of admin requests (`AdminBrokerProcessor` of RocketMQ 4.9.8). Each re-exported function handles one
+//! request. Requests that change topics, groups or offsets are handled in the parent module.
+//!
+//! - `backup`: lets a backup tool copy the commit log and the users.
+//! - `cleaning`: deletes expired log files, expired consume queues, and the queues of unknown topics.
+//! - `config`: reads and changes the broker's configuration.
+//! - `consumption`, `lags`, `time_span`: the progress of consumer groups, as offsets, as lag and as timestamps.
+//! - `diagnostics`: lists corrupt records, long polls, conflicting subscriptions and queue locks.
+//! - `relay`: forwards a request to a connected consumer.
+//! - `runtime`: the broker's runtime stats.
+//! - `tables`: dumps whole metadata tables, for slaves and tools.
+//! - `usage`: the size and send rate of each topic.
 
 pub(crate) mod backup;
 mod cleaning;
@@ -14,7 +23,7 @@ mod tables;
 mod time_span;
 mod usage;
 
-pub(crate) use cleaning::{expired_log, expired_queues, unused_topics};
+pub(crate) use cleaning::{clean_expired_queues, clean_unused_topics, delete_expired_commit_log};
 pub(crate) use config::{get as get_config, update as update_config};
 pub(crate) use consumption::{consume_stats, correction_offsets, stats_of_all_groups, topic_stats};
 pub(crate) use diagnostics::{damaged_records, held_pulls, mixed_subscriptions, queue_locks};

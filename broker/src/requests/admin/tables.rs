@@ -11,7 +11,7 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::super::outgoing::{FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_OFFSETS, TOPIC_LIST};
 
-/// Returns the settings of all topics that the caller may list (code 21).
+/// Handles `GET_ALL_TOPIC_CONFIG`: returns the settings of all topics that the caller may list.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
     // Also hide "unassigned" topics: the cluster has moved them away from this broker, which only keeps their messages.
@@ -22,10 +22,15 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Returns the consumer offsets that the caller may see (code 43). Other masters send `TOPIC_LIST` to learn which
-/// groups read those topics, and `FIRST_CONTACT_FIELD` on their first contact.
+/// Handles `GET_ALL_CONSUMER_OFFSET`: returns the consumer offsets that the caller may see.
+///
+/// Other masters add the field `TOPIC_LIST` to learn which groups consume those topics. Their answer is flagged if it
+/// may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access control removed
+/// entries.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if request.ext.contains(FIRST_CONTACT_FIELD) {
+        // Another master contacts this broker for the first time, and may be unknown here. Wake the task that discovers
+        // other masters.
         broker.positions.new_sets.peer_changed.notify_one();
     }
     let mut answer = success(request);
@@ -36,32 +41,32 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
         Some(topics) => broker.offsets.to_wrapper_of(&topics.split(';').collect()),
         None => broker.offsets.to_wrapper(),
     };
-    let total = body.offset_table.len();
+    let unfiltered_count = body.offset_table.len();
     body.offset_table.retain(|key, _| {
         key.split_once('@')
             .is_some_and(|(topic, group)| rights.sees_group_in_topic(group, topic))
     });
-    if body.offset_table.len() < total && request.ext.contains(TOPIC_LIST) {
+    if body.offset_table.len() < unfiltered_count && request.ext.contains(TOPIC_LIST) {
         answer.ext.push(HIDDEN_OFFSETS, "true");
     }
     Ok(answer.with_body(body.to_wire()))
 }
 
-/// Returns the delivery progress of each delay level (code 45).
+/// Handles `GET_ALL_DELAY_OFFSET`: returns the delivery progress of each delay level.
 pub(crate) fn all_delay_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.delay.to_wrapper().to_wire()))
 }
 
-/// Returns the names of the system topics (code 305).
+/// Handles `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`: returns the names of the system topics.
 pub(crate) fn system_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let config = broker.config.get();
-    let keys = &config.broker;
+    let settings = &config.broker;
     let mut topics: Vec<String> = name::SYSTEM_TOPICS.map(str::to_owned).to_vec();
-    topics.push(keys.broker_cluster_name.clone());
-    topics.push(keys.broker_name.clone());
-    topics.push(name::reply_topic(&keys.broker_cluster_name));
-    if keys.trace_topic_enable {
-        topics.push(keys.msg_trace_topic_name.clone());
+    topics.push(settings.broker_cluster_name.clone());
+    topics.push(settings.broker_name.clone());
+    topics.push(name::reply_topic(&settings.broker_cluster_name));
+    if settings.trace_topic_enable {
+        topics.push(settings.msg_trace_topic_name.clone());
     }
     topics.sort();
     topics.dedup();

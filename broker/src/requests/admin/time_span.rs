@@ -15,8 +15,8 @@ use super::consumption::{queues_in_use, store_time};
 /// A time that is not known.
 const UNKNOWN: i64 = -1;
 
-/// Code 303: for each queue, the store times of the first, the last and the last consumed message, and the age of the
-/// next message to consume.
+/// Handles `QUERY_CONSUME_TIME_SPAN`. For each queue, returns the store times of the first, the last and the last
+/// consumed message, and the age of the next message to consume.
 pub(crate) fn time_span(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumeTimeSpanRequest<'_> = request.header()?;
     let topic = header.topic;
@@ -34,33 +34,33 @@ pub(crate) fn time_span(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 fn span_of(broker: &Broker, topic: &str, group: &str, queue_id: i32) -> QueueTimeSpan {
     let reader = broker.store.reader();
-    let min = reader.min_offset(topic, queue_id).get();
-    let max = reader.max_offset(topic, queue_id).get();
-    let time = |offset| store_time(broker, topic, queue_id, offset).unwrap_or(UNKNOWN);
-    let first = time(min);
-    let last = time(max - 1);
-    let position = broker.positions.position(group, topic, queue_id);
-    let consumed = if position > 0 {
-        time(position - 1)
+    let min_offset = reader.min_offset(topic, queue_id).get();
+    let max_offset = reader.max_offset(topic, queue_id).get();
+    let store_time_at = |offset| store_time(broker, topic, queue_id, offset).unwrap_or(UNKNOWN);
+    let first_time = store_time_at(min_offset);
+    let last_time = store_time_at(max_offset - 1);
+    let consumer_offset = broker.positions.position(group, topic, queue_id);
+    let last_consumed_time = if consumer_offset > 0 {
+        store_time_at(consumer_offset - 1)
     } else {
-        first
+        first_time
     };
-    let delay = match position {
-        _ if position >= max => 0,
-        _ => match time(position) {
+    let next_message_age_ms = match consumer_offset {
+        _ if consumer_offset >= max_offset => 0,
+        _ => match store_time_at(consumer_offset) {
             UNKNOWN => UNKNOWN,
-            at => broker.clock.now_ms() - at,
+            stored_at => broker.clock.now_ms() - stored_at,
         },
     };
     QueueTimeSpan {
-        consume_time_stamp: consumed,
-        consume_time_stamp_str: Some(format_time(consumed)),
-        delay_time: delay,
-        max_time_stamp: last,
-        max_time_stamp_str: Some(format_time(last)),
+        consume_time_stamp: last_consumed_time,
+        consume_time_stamp_str: Some(format_time(last_consumed_time)),
+        delay_time: next_message_age_ms,
+        max_time_stamp: last_time,
+        max_time_stamp_str: Some(format_time(last_time)),
         message_queue: MessageQueue::new(topic, &broker.identity.name, queue_id),
-        min_time_stamp: first,
-        min_time_stamp_str: Some(format_time(first)),
+        min_time_stamp: first_time,
+        min_time_stamp_str: Some(format_time(first_time)),
     }
 }
 

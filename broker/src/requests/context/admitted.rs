@@ -1,5 +1,5 @@
-//! Keeps a request together with its sender's rights while it waits for a change of the catalog (the cluster-wide
-//! metadata). The catalog may revoke those rights meanwhile, so the request can be authorised again.
+//! Keeps a request together with its sender's access rights, so that it can be authorised a second time. A request that
+//! changes cluster-wide metadata has to wait for the name servers, and the sender's rights may be revoked meanwhile.
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
@@ -14,7 +14,7 @@ pub(crate) struct AuthorizedRequest {
 }
 
 impl AuthorizedRequest {
-    pub(crate) fn of(request: &Command, rights: &Rights) -> Self {
+    pub(crate) fn new(request: &Command, rights: &Rights) -> Self {
         Self {
             request: request.clone(),
             rights: rights.clone(),
@@ -27,6 +27,7 @@ impl Requester for AuthorizedRequest {
         &self.rights
     }
 
+    /// Checks that the sender still has access to every topic and group that the request names.
     fn recheck_access(&self) -> Result<(), Refusal> {
         Ok(self.rights.require_named(&self.request)?)
     }

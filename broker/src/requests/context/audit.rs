@@ -13,16 +13,17 @@ use crate::config::BrokerConfig;
 use super::client_fields::unwrap_forwarded;
 use super::{Handled, RequestContext};
 
-/// Sends the answer to a request later. For an administrative change it also writes the audit line.
+/// Answers a request once its handler has finished, and writes the audit log line if the request is audited.
 pub(crate) struct AuditedResponder {
     responder: Responder,
-    change: Option<AuditedChange>,
+    /// The audit entry, which still lacks the result. `None` if the request is not audited or access control is off.
+    audit_entry: Option<AuditedChange>,
 }
 
 impl AuditedResponder {
     pub(crate) fn respond(self, handled: Handled) {
         let answer = handled.unwrap_or_else(|refusal| refusal.to_answer(self.responder.request()));
-        if let Some(change) = self.change {
+        if let Some(change) = self.audit_entry {
             change.answered(&answer);
         }
         self.responder.respond(answer);
@@ -31,19 +32,20 @@ impl AuditedResponder {
 
 impl RequestContext<'_, '_> {
     pub(crate) fn audited_responder(&mut self, request: &Command) -> AuditedResponder {
-        let control = self.broker.access.as_ref().filter(|_| is_audited(request));
-        let mut change = control.map(|control| {
-            match unwrap_forwarded(control, self.session.source(), request) {
-                Some((client, request)) => audit_change_via(control, &request, client),
-                None => audit_change_via(control, request, self.session.source()),
+        let access_control = self.broker.access.as_ref().filter(|_| is_audited(request));
+        let mut audit_entry = access_control.map(|access_control| {
+            // If a slave has forwarded the request, attribute it to the original client.
+            match unwrap_forwarded(access_control, self.session.source(), request) {
+                Some((client, request)) => audit_change_via(access_control, &request, client),
+                None => audit_change_via(access_control, request, self.session.source()),
             }
         });
-        if let Some(change) = &mut change {
+        if let Some(change) = &mut audit_entry {
             add_body(change, request);
         }
         AuditedResponder {
             responder: self.answers.later(request.id()),
-            change,
+            audit_entry,
         }
     }
 }
@@ -52,16 +54,17 @@ fn is_audited(command: &Command) -> bool {
     match command.code {
         // Listing users changes nothing, but with `reveal` it discloses the passwords.
         request::AUTH_LIST_USER => command.ext.contains("reveal"),
-        // Verification is paged, and only its first request is logged.
+        // Verification is paged. Only the first request, which has no `after` cursor, is logged.
         request::VERIFY_ARCHIVE => !command.ext.contains("after"),
         code => Trait::Audited.applies_to(code),
     }
 }
 
-/// Only bodies that are known to hold no secret are shown. The parameters of a filter may hold one.
+/// Adds the request's body to the audit entry, but only the parts known to hold no secret. Passwords are masked, and
+/// the parameters of a message filter are left out.
 fn add_body(change: &mut AuditedChange, command: &Command) {
     let body = &command.body;
-    let shown = match command.code {
+    let logged_body = match command.code {
         request::UPDATE_BROKER_CONFIG => return change.add_settings::<BrokerConfig>(body),
         request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER => {
             let mut user = UserInfo::from_json(body).unwrap_or_default();
@@ -84,6 +87,6 @@ fn add_body(change: &mut AuditedChange, command: &Command) {
         | request::SET_MESSAGE_REQUEST_MODE => body.to_vec(),
         _ => return,
     };
-    // The log would escape each quote.
-    change.add(&String::from_utf8_lossy(&shown).replace('"', ""));
+    // Remove the JSON's quotes for readability: the logger would escape each of them.
+    change.add(&String::from_utf8_lossy(&logged_body).replace('"', ""));
 }

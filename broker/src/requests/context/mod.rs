@@ -31,7 +31,7 @@ pub(crate) use collected::{Planned, SendRequest, StoreBuffers};
 pub(crate) use forward::{ForwardQueue, may_leave_to_master};
 pub(crate) use pending_queues::PendingQueues;
 pub(crate) use removal::Removal;
-pub(crate) use session::{Queued, Session};
+pub(crate) use session::{RequestAfterSends, Session};
 
 /// The context in which one request is handled.
 pub(crate) struct RequestContext<'r, 'a> {

@@ -18,12 +18,15 @@ pub(super) fn semaphore_for(broker: &Broker, command: &Command) -> Arc<Semaphore
     }
 }
 
+/// The kind of peer that the request's handler may wait for, or `None` if it does only local work.
 fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
     match command.code {
         request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => Some(Peer::Consumers),
         request::DEPLOY_FILTER | request::ATTACH_FILTER => Some(Peer::FilterServers),
         request::RECALL_MESSAGE | request::BEGIN_BACKUP => Some(Peer::Slaves),
         request::DESCRIBE_FOR_SDK => {
+            // A proxy asks about a consumer group for its client. If the group is unknown here, the handler may wait
+            // for the other broker sets (brokers with another broker name).
             let group = command.ext.get("consumerGroup")?;
             (!broker.groups.contains(group)).then_some(Peer::OtherSets)
         }
@@ -31,9 +34,10 @@ fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
     }
 }
 
+/// Whether the request may need messages that are older than the local commit log, and so exist only in the archive.
 fn may_read_archive(broker: &Broker, command: &Command) -> bool {
     let log_start = broker.store.log().min_offset().get();
-    let is_archived = |topic: &str| broker.archive_reads.has_below(topic, log_start);
+    let has_archive_only_messages = |topic: &str| broker.archive_reads.has_below(topic, log_start);
     let field = |name| command.ext.get(name).unwrap_or_default();
     match command.code {
         request::PREVIEW_EXPIRY
@@ -45,13 +49,13 @@ fn may_read_archive(broker: &Broker, command: &Command) -> bool {
         | request::INVOKE_BROKER_TO_RESET_OFFSET
         | request::MOVE_QUEUE_OFFSET
         | request::LOCATE_MESSAGES
-        | request::QUERY_MESSAGE => is_archived(field("topic")),
+        | request::QUERY_MESSAGE => has_archive_only_messages(field("topic")),
         request::GET_DEAD_LETTERS | request::HANDLE_DEAD_LETTERS => {
-            is_archived(&name::dlq_topic(field("group")))
+            has_archive_only_messages(&name::dlq_topic(field("group")))
         }
-        request::CONSUMER_SEND_MSG_BACK | request::VIEW_MESSAGE_BY_ID => {
-            field("offset").parse().is_ok_and(|at: i64| at < log_start)
-        }
+        request::CONSUMER_SEND_MSG_BACK | request::VIEW_MESSAGE_BY_ID => field("offset")
+            .parse()
+            .is_ok_and(|log_offset: i64| log_offset < log_start),
         _ => false,
     }
 }

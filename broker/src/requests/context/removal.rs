@@ -10,18 +10,20 @@ use minimq_protocol::header::TROUBLE;
 use crate::archiver::Archiver;
 use crate::base::Refusal;
 
-/// This and `DELETION_TIMEOUT` are shorter than the request timeouts of the admin tools.
+// Both timeouts limit the wait for the manifest's update. They are shorter than the admin tools' request timeouts.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(6);
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A removal that this broker has already applied locally: of a topic's messages (purge), or of the topic itself.
 pub(crate) enum Removal {
     Purge { topic: String },
     Deletion { topic: String },
 }
 
 impl Removal {
-    /// Waits for the manifest's update. If that fails, a purge is answered with an error, and a deletion with a
-    /// warning.
+    /// Waits for the manifest's update, then returns `answer`, the prepared success response. If the update fails, a
+    /// purge returns an error instead. A deletion still succeeds, with a warning in the remark and in the header field
+    /// `TROUBLE`.
     pub(super) async fn wait_until_recorded(
         self,
         archiver: &Arc<Archiver>,
@@ -32,12 +34,13 @@ impl Removal {
                 let recorded = archiver.persist_removal(&topic, PURGE_TIMEOUT).await;
                 recorded
                     .map(|()| answer)
-                    .map_err(|cause| Refusal::error(warning(&topic, &cause)))
+                    .map_err(|cause| Refusal::error(unrecorded_removal_message(&topic, &cause)))
             }
-            // Tools stop at an error, and would leave the topic at the other brokers and the name servers.
+            // A deletion must not fail here: an admin tool stops at the first error, so it would not go on to delete
+            // the topic at the other brokers and the name servers.
             Self::Deletion { topic } => {
                 if let Err(cause) = archiver.persist_removal(&topic, DELETION_TIMEOUT).await {
-                    let warning = warning(&topic, &cause);
+                    let warning = unrecorded_removal_message(&topic, &cause);
                     tracing::warn!("{warning}");
                     return Ok(answer.with_ext(TROUBLE, &warning).with_remark(warning));
                 }
@@ -47,7 +50,7 @@ impl Removal {
     }
 }
 
-fn warning(topic: &str, cause: &Refusal) -> String {
+fn unrecorded_removal_message(topic: &str, cause: &Refusal) -> String {
     format!(
         "the messages of topic {topic} are removed, but the archive does not know that yet, so a restore or an export would bring them \
          back. The master tells it as soon as it can. The cause: {}",

@@ -21,23 +21,24 @@ const VIP_LISTENER: usize = 1;
 /// The state of one connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// Sends of this read, appended together at its end.
+    /// The send requests of the current socket read. They are appended to the commit log as one batch.
     pub(crate) sends: CollectedSends,
-    /// Requests of this read that wait for some of its sends.
-    pub(crate) queued: Vec<Queued>,
-    /// Requests of this read that wait until the broker has caught up with the catalog (the cluster-wide metadata).
-    /// `None` if the broker is up to date.
-    pub(crate) held: Option<Vec<Command>>,
-    /// Requests of this read that go to a new master.
+    /// Other requests of the current read, which must run after the sends that preceded them.
+    pub(crate) after_sends: Vec<RequestAfterSends>,
+    /// Requests of the current read that wait until the broker has caught up with the catalog (the cluster-wide
+    /// metadata). `None` if the broker is up to date.
+    pub(crate) awaiting_catalog: Option<Vec<Command>>,
+    /// Requests of the current read that this broker forwards to a new master.
     pub(crate) forwarded: ForwardQueue,
     /// Cached statistics counters for this connection's pulls.
-    pub(crate) gets: GetCache,
-    /// Measures the stages of this connection's sends.
+    pub(crate) pull_stats: GetCache,
+    /// Measures the latency of each stage of handling this connection's sends.
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,
     connection: Connection,
-    /// A proxy can keep one long poll open to learn when its client loses a right. Dropping this guard ends that poll.
+    /// If the peer is a proxy, it can keep one long poll open to learn when its client's access rights are revoked.
+    /// Dropping this guard ends that poll.
     pub(crate) rights_watch: Option<DropGuard>,
 }
 
@@ -45,10 +46,10 @@ impl Session {
     pub(crate) fn new(store: Arc<Store>, connection: &Connection) -> Self {
         Self {
             sends: CollectedSends::new(store),
-            queued: Vec::new(),
-            held: None,
+            after_sends: Vec::new(),
+            awaiting_catalog: None,
             forwarded: ForwardQueue::new(),
-            gets: GetCache::default(),
+            pull_stats: GetCache::default(),
             timer: ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,
             connection: connection.clone(),
@@ -64,7 +65,8 @@ impl Session {
 
 /// A request that has to take effect after the sends that were read before it.
 #[derive(Debug)]
-pub(crate) struct Queued {
+pub(crate) struct RequestAfterSends {
+    /// The number of collected sends that precede this request.
     pub(crate) sends_before: usize,
     pub(crate) command: Command,
 }

@@ -1,6 +1,8 @@
-//! Copies the settings of a consumer group that this broker lacks from another broker set (a master and its slaves) of
-//! the cluster, when a gRPC client first uses the group. The broker fetches the settings itself: if it took them from
-//! the proxy, any consumer could invent a group.
+//! When a gRPC client uses a consumer group that this broker lacks, copies the group's settings from another broker set
+//! (a master and its slaves) of the cluster.
+//!
+//! The client's requests arrive through the gRPC proxy, but the broker fetches the settings itself. If it accepted
+//! settings sent with a request, any consumer could create a group.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,11 +21,12 @@ use super::peers::RemotePeers;
 
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time that a tool gets to delete a group at all brokers. A copy made meanwhile would bring the group back.
+/// The time allowed for an admin tool to delete a group at all brokers. Copying the group from a broker that the tool
+/// has not reached yet would undo the deletion.
 const DELETION_GRACE: Duration = Duration::from_secs(2);
 
-/// Copies the group, if another set has it. The other brokers check the rights of `caller`, so this broker needs no
-/// account.
+/// Copies the group, if another set has it. The requests are made on behalf of `caller`, the gRPC client, so this
+/// broker needs no account at the other brokers.
 pub(crate) async fn copy_missing_group(
     metadata: &Metadata,
     client: &Client,
@@ -31,13 +34,13 @@ pub(crate) async fn copy_missing_group(
     caller: &SdkCaller<'_>,
 ) -> Result<(), Refusal> {
     let started_ms = metadata.clock.now_ms();
-    let sets = other_sets(metadata, client).await;
-    let mut found = find(client, &sets, group, caller).await;
+    let addresses = addresses_of_other_sets(metadata, client).await;
+    let mut found = fetch_group_settings(client, &addresses, group, caller).await;
     let since_deletion_ms = started_ms - metadata.group_deleted_ms.load(Ordering::SeqCst);
     // If any group was just deleted here, wait and ask again: the deletion may not have reached the other sets yet.
     if found.is_some() && since_deletion_ms < DELETION_GRACE.as_millis() as i64 {
         tokio::time::sleep(DELETION_GRACE).await;
-        found = find(client, &sets, group, caller).await;
+        found = fetch_group_settings(client, &addresses, group, caller).await;
     }
     found.map_or(Ok(()), |(address, settings)| {
         metadata.copy_group(settings, address)
@@ -45,7 +48,7 @@ pub(crate) async fn copy_missing_group(
 }
 
 /// For each other set of this cluster, the address of its master, or else of a slave.
-async fn other_sets(metadata: &Metadata, client: &Client) -> Vec<String> {
+async fn addresses_of_other_sets(metadata: &Metadata, client: &Client) -> Vec<String> {
     let lookup = SetLookup {
         peers: &RemotePeers(client.clone()),
         config: &metadata.config.to_arc(),
@@ -58,18 +61,18 @@ async fn other_sets(metadata: &Metadata, client: &Client) -> Vec<String> {
         .collect()
 }
 
-/// A broker that has the group, and its settings there.
-async fn find<'a>(
+/// Asks all `addresses` for the group. Returns the address of one broker that has it, and the settings there.
+async fn fetch_group_settings<'a>(
     client: &Client,
     addresses: &'a [String],
     group: &str,
     caller: &SdkCaller<'_>,
 ) -> Option<(&'a str, FullGroup)> {
-    let about = DescribeForSdkRequest {
+    let header = DescribeForSdkRequest {
         consumer_group: Some(group),
         ..Default::default()
     };
-    let request = Command::request_with(request::DESCRIBE_FOR_SDK, &about)
+    let request = Command::request_with(request::DESCRIBE_FOR_SDK, &header)
         .with_header(caller)
         .with_ext(GROUP_SETTINGS, "true");
     let calls = addresses
@@ -83,7 +86,7 @@ async fn find<'a>(
         let settings = FullGroup::from_json(&answer.body).ok()?;
         (settings.group_name == group).then_some((address.as_str(), settings))
     });
-    // Prefer settings that an operator has chosen over the defaults of an auto-created group.
+    // Prefer settings that an operator has chosen over the defaults of an auto-created group (`false` sorts first).
     let defaults = FullGroup::from(SubscriptionGroupConfig::new(group));
     found.min_by_key(|(_, settings)| *settings == defaults)
 }

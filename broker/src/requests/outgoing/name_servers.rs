@@ -1,4 +1,5 @@
-//! The network transport of the catalog client, which reads and changes the cluster-wide metadata on the name servers.
+//! The network implementation of the `NameServers` trait, through which the broker reads and changes the cluster-wide
+//! metadata that the name servers store.
 
 use std::sync::Arc;
 use std::time::Duration;

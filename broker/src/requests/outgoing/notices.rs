@@ -1,5 +1,5 @@
-//! Notifies the members of a group when its membership has changed (code 40). Changes at about the same time cause one
-//! notification.
+//! Notifies the members of a consumer group when its membership has changed, so that they rebalance their queues.
+//! `broker.notices` is the set of changed groups that have not been notified yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) async fn send_notices(broker: Arc<Broker>) {
             () = broker.notices.wait_for_added() => {}
         }
         tokio::time::sleep(DEBOUNCE).await;
-        let groups = broker.notices.take();
+        let changed_groups = broker.notices.take();
         if !broker
             .config
             .get()
@@ -30,7 +30,7 @@ pub(crate) async fn send_notices(broker: Arc<Broker>) {
         {
             continue;
         }
-        for group in groups {
+        for group in changed_groups {
             for member in broker.clients.members_of(&group) {
                 let header = NotifyConsumerIdsChangedRequest {
                     consumer_group: &group,

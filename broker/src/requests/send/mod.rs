@@ -1,7 +1,12 @@
-//! Handles producers' sends (request codes 10, 310 and 320). Start reading at `append`, which plans, stores and answers them.
+//! Handles the requests with which producers send a message or a batch.
 //!
-//! `batch` writes sends to the commit log, `respond` decides when and by whom each is answered, and `acknowledge` builds the answers.
-//! `quota` applies rate limits, and `parked` has the sends that must wait. `reply` serves request-reply calls (codes 324 and 325).
+//! - `append` is the main path: it validates, stores and answers the sends collected from one read of a socket.
+//! - `batch` writes those sends to the commit log together.
+//! - `respond` decides how each send is answered.
+//! - `acknowledge` builds the answers, and holds them back until the messages are flushed or replicated.
+//! - `quota` applies rate limits.
+//! - `parked` keeps sends that cannot be stored yet, for example while their topic's deduplication state is loaded.
+//! - `reply` passes a consumer's reply to the waiting producer, in request-reply messaging.
 
 mod acknowledge;
 mod append;

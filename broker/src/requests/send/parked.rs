@@ -1,5 +1,6 @@
-//! Parks a send that cannot be stored yet: its topic's deduplication window is still being loaded, or an earlier request of its
-//! connection for that topic is unfinished. The send waits in a task of its own, because the connection carries other topics too.
+//! Parks a send request that cannot be stored yet, for one of two reasons: its topic's deduplication window (the record
+//! of recent messages, used to detect repeats) is still being loaded, or an earlier request on its connection for that
+//! topic is unfinished. The send waits in a task of its own, so that it does not block the connection's other topics.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use crate::statistics::ReadTimer;
 use super::acknowledge::{PendingAcks, StoredSend, refusal_answer};
 use super::batch::Batch;
 
-/// Queues the send behind the connection's unfinished requests for its topic, and spawns the task that stores and answers it.
+/// Queues the send behind the connection's unfinished requests for its topic, and spawns the task that stores and
+/// answers it. `plan` is the validated send, and `answers` writes the connection's responses.
 #[cold]
 pub(super) fn park(
     broker: &Arc<Broker>,
@@ -27,8 +29,10 @@ pub(super) fn park(
     answers: &mut Answers<'_>,
 ) {
     let id = request.id();
+    // Attribute the answer to this request code in the latency metrics.
     answers.answers_to(request.code());
-    let admitted = request
+    // Make an owned copy of the request, and charge it against the memory limit for waiting requests.
+    let reserved = request
         .to_command()
         .ok_or_else(|| Refusal::error("the send cannot be kept waiting: try again"))
         .and_then(|command| {
@@ -37,10 +41,11 @@ pub(super) fn park(
                 SendRequest::Parsed(command),
             ))
         });
-    let (admission, request) = match admitted {
-        Ok(admitted) => admitted,
+    let (memory_reservation, request) = match reserved {
+        Ok(reserved) => reserved,
         Err(refusal) => return answers.answer(id, refusal.to_answer(id)),
     };
+    // Mark the request as in flight, so that a shutdown keeps the connection open for its answer.
     let mut deferred = answers.deferred();
     deferred.promise(id);
     let connection = answers.connection().clone();
@@ -52,26 +57,29 @@ pub(super) fn park(
             let window = broker.sends.dedup.wait_for_window(message.header.topic);
             broker.stopping.run_until_cancelled(window).await;
         }
+        // Wait for the connection's earlier requests for this topic.
         ticket.wait().await;
         let config = broker.config.to_arc();
         let durability = broker.log.required_wait(&config, Instant::now());
         match store(&broker, &config, &connection, &request, message, durability).await {
             Ok(stored) => {
-                let wait = stored.confirmation.wait;
+                // Acknowledge the send once its condition holds, such as being flushed or replicated.
+                let ack_condition = stored.confirmation.wait;
                 let mut pending = PendingAcks::new(deferred, durability);
                 pending.push(stored);
-                pending.answer_after(wait, &broker);
+                pending.answer_after(ack_condition, &broker);
             }
             Err(refusal) => {
                 deferred.answer(id, refusal_answer(&config, id, &refusal));
                 deferred.send();
             }
         }
-        drop(admission);
+        drop(memory_reservation);
     });
 }
 
-/// Stores a parked send as a batch of one. It is planned again, because its topic may have changed. Its quotas are charged already.
+/// Stores a parked send as a batch of one. `batch.plan` validates it again, because its topic may have changed while it
+/// waited. Its rate quotas were charged before it was parked.
 async fn store(
     broker: &Broker,
     config: &BrokerConfig,
@@ -85,7 +93,7 @@ async fn store(
     let plan = batch.plan(message?)?;
     batch.push(request, plan);
     batch.store(connection, &mut timer, Instant::now()).await;
-    // Wake the dispatch and flush threads, which the append has not done.
+    // Appending does not wake the threads that flush the log and build the consume queues, so wake them here.
     broker.store.log_store().tell_followers();
     let (_, result) = batch.results(durability).next().expect("a send was pushed");
     result
