@@ -207,8 +207,8 @@ impl RegisteredFilters {
         let same = Arc::ptr_eq(&registered.selector, selector) || registered.selector == *selector;
         same.then(|| StoredBits {
             positions: registered.bit_positions.clone(),
-            bytes: (bloom.m() / 8) as usize,
-            after_ms: registered.bits_valid_after_ms,
+            bitmap_len: (bloom.m() / 8) as usize,
+            valid_after_ms: registered.bits_valid_after_ms,
             generation: registered.generation,
         })
     }
@@ -600,7 +600,7 @@ mod tests {
     fn bits_after(filters: &RegisteredFilters, expression: &str) -> Option<i64> {
         let selector = selector_of(expression).unwrap();
         let bits = filters.stored_bits("T", "G", &selector);
-        bits.map(|bits| bits.after_ms)
+        bits.map(|bits| bits.valid_after_ms)
     }
 
     #[test]

@@ -1,6 +1,9 @@
-//! Tests the bloom bits that the consume queue's extension file stores for each message (`ExpressionMessageFilter` of
-//! RocketMQ 4.9.8). They record which registered SQL filters matched, so a pull can rule a message out without reading
-//! it.
+//! Lets a pull skip a message that its SQL filter does not match, without reading the message
+//! (`ExpressionMessageFilter` of RocketMQ 4.9.8).
+//!
+//! Each registered SQL filter has a few bit positions in a Bloom filter bitmap. For each message, the broker sets the
+//! bits of the filters that match, and stores the bitmap in an `ExtUnit`, an entry of the consume queue's extension
+//! file.
 
 use std::sync::Arc;
 
@@ -14,19 +17,19 @@ pub use super::matcher::PullMatcher;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBits {
     pub(super) positions: Arc<[u32]>,
-    /// The length of a bitmap under the current bloom parameters.
-    pub(super) bytes: usize,
-    /// Bits of messages stored later than this were computed for this filter.
-    pub(super) after_ms: i64,
-    /// Distinguishes successive filters of one group, even if their times are equal.
+    /// The length of a bitmap in bytes under the current Bloom filter parameters.
+    pub(super) bitmap_len: usize,
+    /// Only messages stored after this Unix time were evaluated against this filter.
+    pub(super) valid_after_ms: i64,
+    /// Distinguishes successive filters of one consumer group, even if their `valid_after_ms` is equal.
     pub(super) generation: i64,
 }
 
 impl StoredBits {
     /// Whether the bits in a message's extension entry prove that the filter does not match it.
     pub fn rule_out(&self, unit: &ExtUnit) -> bool {
-        unit.store_timestamp > self.after_ms
-            && unit.bit_map.len() == self.bytes
+        unit.store_timestamp > self.valid_after_ms
+            && unit.bit_map.len() == self.bitmap_len
             && !all_set(&unit.bit_map, &self.positions)
     }
 }
@@ -47,8 +50,8 @@ mod tests {
     fn stored_bits_are_used_only_after_the_birth_of_the_filter_and_with_its_length() {
         let bits = StoredBits {
             positions: Arc::from([0, 9]),
-            bytes: 2,
-            after_ms: 100,
+            bitmap_len: 2,
+            valid_after_ms: 100,
             generation: 0,
         };
         assert!(bits.rule_out(&unit(101, &[0, 0])));

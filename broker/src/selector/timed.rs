@@ -1,5 +1,5 @@
-//! Ends a filtered read of a queue at a deadline. The store limits only the number of messages, and a long SQL selector
-//! can take milliseconds for each.
+//! Ends a filtered read of a queue at a deadline. The store limits only the number of messages that a read scans, and a
+//! consumer's filter (`PullMatcher`) can take milliseconds for each if it has a long SQL expression.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -9,12 +9,13 @@ use tokio::time::Instant;
 
 use super::matcher::PullMatcher;
 
-/// Records between two deadline checks, since reading the clock costs nearly as much as a short selector. The first
-/// records are checked more often.
+/// The number of records between two deadline checks, since reading the clock costs nearly as much as a short filter
+/// expression. The deadline is also checked after 1, 2, 4 and 8 records, to stop a slow filter early.
 const RECORDS_PER_CHECK: usize = 16;
 
 impl PullMatcher<'_> {
-    /// Reads with this filter. After the deadline, the result ends before the first message that was not evaluated.
+    /// Reads the messages that match this filter into `records`. If the deadline passes, the read stops early, and the
+    /// result's `next_begin_offset` is that of the first message that was not evaluated.
     pub(crate) fn read_until(
         &mut self,
         deadline: Instant,
@@ -26,14 +27,18 @@ impl PullMatcher<'_> {
         if self.matches_all() {
             return store.reader().get(request, self, blocking, records);
         }
-        let mut timed = DeadlineFilter {
+        let mut deadline_filter = DeadlineFilter {
             filter: self,
             deadline,
             evaluated: 0,
             stopped_at: None,
         };
-        let mut result = store.reader().get(request, &mut timed, blocking, records)?;
-        result.next_begin_offset = timed.stopped_at.unwrap_or(result.next_begin_offset);
+        let mut result = store
+            .reader()
+            .get(request, &mut deadline_filter, blocking, records)?;
+        result.next_begin_offset = deadline_filter
+            .stopped_at
+            .unwrap_or(result.next_begin_offset);
         Ok(result)
     }
 }
@@ -44,12 +49,15 @@ struct DeadlineFilter<'a, 'f> {
     filter: &'a mut PullMatcher<'f>,
     deadline: Instant,
     evaluated: usize,
+    /// Once the deadline has passed: the offset of the first message that was not evaluated.
     stopped_at: Option<QueueOffset>,
 }
 
 impl MessageFilter for DeadlineFilter<'_, '_> {
-    fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool {
-        self.stopped_at.is_none() && self.filter.matches_entry(tags_code, unit)
+    /// Pre-filters by the consume queue entry (the tag hash and the optional extension data), before the record is
+    /// read.
+    fn matches_entry(&mut self, tags_code: Option<i64>, extension: Option<&ExtUnit>) -> bool {
+        self.stopped_at.is_none() && self.filter.matches_entry(tags_code, extension)
     }
 
     fn matches_record(&mut self, record: &[u8]) -> bool {
