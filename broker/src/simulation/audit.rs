@@ -83,7 +83,7 @@ impl Audit {
             } else {
                 Vec::new()
             };
-            self.low_watermarks.read(record, &changes);
+            self.low_watermarks.process_record(record, &changes);
             self.check_queue_offsets(record, &changes);
             self.check_content(record, model);
             let at = record.physical_offset();

@@ -1,6 +1,9 @@
-//! The broker simulation's invariant checks for low watermarks. A topic's low watermark is the commit log offset below
-//! which its messages are purged or expired, together with the first remaining offset of each queue. The checks rely on
-//! purges: expiry takes hours, but computes its watermarks like a purge by time.
+//! The broker simulation's invariant checks for low watermarks. A topic's low watermark hides its purged or expired
+//! messages. It states the boundary in two ways, which must agree: as a commit log offset (`below`), and as the first
+//! remaining offset of each queue (`first_offsets`).
+//!
+//! Only purges raise watermarks in a simulation, because expiry takes hours. Expiry computes its watermarks in the same
+//! way as a purge by time.
 
 use minimq_protocol::message::RecordRef;
 
@@ -11,8 +14,8 @@ use super::model::TOPICS;
 
 #[derive(Default)]
 pub(super) struct LowWatermarkAudit {
-    /// The messages of `TOPICS` that are neither deleted nor below a low watermark.
-    kept: Vec<RetainedMessage>,
+    /// The messages of the simulated topics (`TOPICS`) that are neither deleted nor below a low watermark.
+    retained: Vec<RetainedMessage>,
 }
 
 struct RetainedMessage {
@@ -23,11 +26,11 @@ struct RetainedMessage {
 }
 
 impl LowWatermarkAudit {
-    /// Processes the next confirmed record and the metadata changes in it. Checks that the queue offsets of a new low
-    /// watermark hide the same messages as its log offset.
-    pub(super) fn read(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
+    /// Processes the next committed record of the log, and the metadata changes that it carries. Checks that the queue
+    /// offsets of a new low watermark hide the same messages as its log offset.
+    pub(super) fn process_record(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
         if TOPICS.contains(&record.topic()) {
-            self.kept.push(RetainedMessage {
+            self.retained.push(RetainedMessage {
                 topic: record.topic().to_owned(),
                 queue_id: record.queue_id(),
                 queue_offset: record.queue_offset(),
@@ -36,9 +39,11 @@ impl LowWatermarkAudit {
         }
         for change in changes {
             match change {
-                Change::TopicDeleted(_, topic) => self.kept.retain(|kept| kept.topic != *topic),
+                Change::TopicDeleted(_, topic) => {
+                    self.retained.retain(|message| message.topic != *topic)
+                }
                 Change::LowWatermarkRaised(topic, low_watermark) => {
-                    for kept in self.kept.iter().filter(|kept| kept.topic == *topic) {
+                    for kept in self.retained.iter().filter(|kept| kept.topic == *topic) {
                         let first = low_watermark.first_offsets.get(&kept.queue_id);
                         let agrees = first.is_none_or(|first| {
                             (kept.queue_offset < *first) == (kept.log_offset < low_watermark.below)
@@ -49,8 +54,8 @@ impl LowWatermarkAudit {
                             kept.log_offset
                         );
                     }
-                    self.kept.retain(|kept| {
-                        kept.topic != *topic || kept.log_offset >= low_watermark.below
+                    self.retained.retain(|message| {
+                        message.topic != *topic || message.log_offset >= low_watermark.below
                     });
                 }
                 _ => {}
@@ -75,7 +80,8 @@ pub(super) fn check_queues(broker: &Broker) {
                 first.is_none_or(|at| at >= low_watermark),
                 "{topic} shows {first:?} below its floor {low_watermark}"
             );
-            // The entry before the queue's start, if any, must be below the watermark or in a deleted log file.
+            // The entry before the queue's start must be below the watermark or in a deleted log file. If there is no
+            // such entry, the assertion holds because `None` is less than any `Some`.
             let hidden = log_offset_of(queue.min_offset() - 1);
             assert!(
                 hidden < Some(low_watermark.max(log_start)),

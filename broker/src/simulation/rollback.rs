@@ -1,5 +1,6 @@
-//! A simulation test in which one of three replicas is restored from a disk snapshot. Its store is consistent, and
-//! nothing in it shows that it is stale. No confirmed message may be lost.
+//! A simulation test in which one of the three replicas of a broker set (a master and its slaves) is restored from an
+//! old disk snapshot. The restored store is consistent, so its broker cannot tell that the data is stale. Even so, no
+//! message that was acknowledged to a producer may be lost.
 
 use minimq_store::internal::disk_after_kill;
 
@@ -7,12 +8,15 @@ use super::faults::{self, Fault};
 use super::set::SimulatedSet;
 use super::world::World;
 
+/// Simulates a set with an elected master, adding two faults: disk rollbacks, and handovers of the master role to a
+/// slave.
 pub(super) fn run(mut world: World) {
-    let faults = [
+    // Faults are drawn at random from a list, so the number of repeats is a fault's weight.
+    let weighted_faults = [
         [roll_back as Fault; 12].as_slice(),
         &[faults::hand_over as Fault; 3],
     ];
-    world.run_elected_set(&faults.concat());
+    world.run_elected_set(&weighted_faults.concat());
 }
 
 /// Restores a random host's disk from its snapshot, if all three replicas are healthy. Then takes a snapshot of each
@@ -21,7 +25,8 @@ fn roll_back(set: &mut SimulatedSet) {
     if let Some(id) = set.pick_victim().filter(|_| set.has_three_copies())
         && let Some(snapshot) = set.hosts[id].disk_snapshot.take()
     {
-        // Sometimes kill all brokers, so that no other can become master before the restored host returns.
+        // Sometimes kill all brokers, so that no other broker can become master before the restored host returns. This
+        // is skipped while another fault limits the capacity of a disk.
         let kills_all = set.rng.bool() && set.hosts.iter().all(|host| !host.has_small_disk);
         if kills_all {
             for host in &mut set.hosts {
@@ -32,8 +37,8 @@ fn roll_back(set: &mut SimulatedSet) {
         }
         set.hosts[id].kill();
         set.hosts[id].disk = snapshot;
-        // The host returns within this tick, as a slave with stale metadata. The simulated clients must not treat it as
-        // the master.
+        // `model.master` is the host that the simulated clients regard as master. Clear it if it is this host, which
+        // restarts at once as a slave with stale metadata.
         set.model.get().master.take_if(|master| *master == id);
         set.log_event(format!("{id} is killed, and its disk is rolled back"));
         set.hosts[id].start();

@@ -12,7 +12,8 @@ use crate::simulation::now_ms;
 /// How long a standard RocketMQ consumer relies on a lock after requesting it.
 const LOCK_LEASE_MS: i64 = 30_000;
 
-/// The consumer that was last granted the lock, and the end of its lease.
+/// The consumer that was last granted the lock, and the end of its lease. Part of `client.model`, the expected state
+/// that all actors share.
 #[derive(Default)]
 pub(super) struct LockState {
     holder: Option<&'static str>,
@@ -30,6 +31,8 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
         mq_set: vec![MessageQueue::new(DEDUP_TOPIC, client.scenario.name, 0)],
     };
     let request = |code| Command::request(code).with_body(body.to_wire());
+    // Unlock with a probability of 1/3. The consumer stops relying on the lock before it sends the request, since the
+    // broker may release the lock even if the answer is lost.
     if client.one_in(3) {
         client
             .model
