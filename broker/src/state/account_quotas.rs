@@ -9,7 +9,8 @@ use crate::base::RwLock;
 
 use super::change::Change;
 
-/// The attributes of each account that has any.
+/// Maps an account's name to its quotas, which are stored as attributes: pairs of a quota key and a limit, both as
+/// text. An account without quotas has no entry.
 #[derive(Debug, Default)]
 pub(crate) struct AccountQuotas(RwLock<BTreeMap<String, Attributes>>);
 
@@ -28,20 +29,21 @@ impl AccountQuotas {
 
     /// Whether `account` already has an entry, or can get one without exceeding `max` accounts.
     pub(crate) fn has_room_for(&self, account: &str, max: usize) -> bool {
-        let all = self.0.read();
-        all.len() < max || all.contains_key(account)
+        let by_account = self.0.read();
+        by_account.len() < max || by_account.contains_key(account)
     }
 
     pub(super) fn set(&self, account: String, attributes: Attributes) {
-        let mut all = self.0.write();
+        let mut by_account = self.0.write();
         if attributes.is_empty() {
-            all.remove(&account);
+            by_account.remove(&account);
         } else {
-            all.insert(account, attributes);
+            by_account.insert(account, attributes);
         }
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
+    /// The changes that rebuild this table, one list for each account. They go into a snapshot: a full copy of the
+    /// broker's metadata in the journal.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.accounts().into_iter().filter_map(|account| {
             let attributes = self.0.read().get(&account)?.clone();

@@ -6,17 +6,17 @@ use std::ops::Range;
 
 /// Beyond this number, the oldest corrections are merged.
 const MAX_CORRECTIONS: usize = 64;
-/// Another broker's correction that lies further in the future is ignored: it was made for a clock that this broker
-/// does not have.
+/// Another broker's correction is ignored if its `latest_ms` is further than this in the future: that broker's clock
+/// then disagrees with the local one.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
-/// A part of the log that is younger than its store times say.
+/// A range of the commit log whose messages may be younger than their store timestamps say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Correction {
     pub(crate) offsets: Range<i64>,
     /// By how much the store times may be too early.
     pub(crate) behind_ms: i64,
-    /// All messages in the range were stored by this time.
+    /// An upper bound for corrected timestamps: all messages in the range had been stored by this time.
     pub(crate) latest_ms: i64,
 }
 
@@ -29,7 +29,8 @@ impl Corrections {
         self.0.is_empty()
     }
 
-    /// The latest time that a store time in this part of the log can stand for.
+    /// The latest time at which a message in `offsets` with the timestamp `stored_ms` may really have been stored. Each
+    /// overlapping correction moves the timestamp forward by its `behind_ms`, but not beyond its `latest_ms`.
     pub(crate) fn corrected_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
         self.0
             .iter()
@@ -44,6 +45,8 @@ impl Corrections {
             })
     }
 
+    /// Appends a correction. If there are then too many, merges the two oldest into one that covers both ranges and
+    /// both shifts, which can only delay expiry.
     pub(crate) fn add(&mut self, correction: Correction) {
         if !correction.offsets.is_empty() {
             self.0.push(correction);
@@ -68,7 +71,7 @@ pub(crate) struct AgeCalculator {
 impl AgeCalculator {
     /// Adds another broker's corrections. A clock jump that both brokers have seen is applied twice, but never moves a
     /// timestamp beyond `latest_ms`.
-    pub(crate) fn include(&mut self, others: Corrections) {
+    pub(crate) fn add_corrections(&mut self, others: Corrections) {
         let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
         let all = &mut self.corrections.0;
         all.extend(

@@ -1,20 +1,24 @@
-//! The table of dropped topics: topics for which a consumer group still has offsets, although its most recent members
-//! no longer subscribed to them. It is persisted in the journal (the metadata changes in the commit log).
+//! The table of dropped topics. A consumer group has *dropped* a topic if it still has committed offsets there, but its
+//! consumers have stopped subscribing to it. The table is persisted in the journal (the metadata changes in the commit
+//! log).
 
 use super::change::Change;
 use super::nested_map::NestedMap;
 
+/// An entry of the table, and also the journal change that sets or removes the entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DroppedTopic {
     pub(crate) group: String,
     pub(crate) topic: String,
-    /// The sum of the group's offsets in the topic when it was dropped. A different sum later shows that the group has
-    /// consumed since, which is possible without a heartbeat. `None` removes the entry: the group subscribes to the
-    /// topic again.
+    /// The sum of the group's offsets over the topic's queues when the topic was dropped. Subscriptions are known from
+    /// heartbeats, but a client can consume without sending any. A changed sum reveals such a client.
+    ///
+    /// `None` in a change that removes the entry, because the group subscribes to the topic again.
     pub(crate) offset_sum: Option<i64>,
 }
 
 impl DroppedTopic {
+    /// Encodes the entry for the journal as three lines: offset sum (empty for `None`), topic and group.
     pub(super) fn to_text(&self) -> String {
         let sum = self.offset_sum.map(|sum| sum.to_string());
         format!(
@@ -35,7 +39,7 @@ impl DroppedTopic {
     }
 }
 
-/// By group, then by topic.
+/// The entries, with the group as the outer key and the topic as the inner key.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
@@ -54,7 +58,7 @@ impl DroppedTopics {
         }
     }
 
-    /// Forgets one topic of a group, or all.
+    /// Removes the group's entry for `topic`, or all of its entries if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         match topic {
             Some(topic) => self.0.remove(group, topic),

@@ -1,6 +1,8 @@
-//! The set of transactions that have ended, so that none is committed or rolled back twice. The broker may append a
-//! half message again while its transaction is open, so a transaction is identified by the queue offset of its *first*
-//! half message.
+//! The set of transactions that have ended, so that none is committed or rolled back twice.
+//!
+//! A transaction starts with a half (prepared) message. The broker may append copies of that message while the
+//! transaction is open, so a transaction is identified by the queue offset of its *first* half message. The set is
+//! stored as ranges of those offsets.
 
 use std::ops::Range;
 
@@ -8,8 +10,8 @@ use crate::base::Mutex;
 
 use super::ranges::Ranges;
 
-/// Maximum number of ranges of ended transactions that are remembered after their first half messages are deleted. A
-/// gap between two ranges is a transaction that is open or was given up.
+/// Maximum number of ranges that are kept after their first half messages have been deleted. Consecutive ended
+/// transactions share a range; only an open or abandoned transaction separates two ranges.
 const MAX_OLD_RANGES: usize = 1 << 16;
 
 /// The transactions that have ended, by the queue offset of their first half message.
@@ -25,8 +27,9 @@ impl EndedTransactions {
         self.0.lock().insert(range);
     }
 
-    /// Trims the ranges below `min_offset`, whose half messages are deleted. Later copies of those messages may still
-    /// exist, so the newest `MAX_OLD_RANGES` of these ranges are kept.
+    /// Limits the memory used for transactions below `min_offset`, whose first half messages have been deleted. A later
+    /// copy of such a message may still exist and must not be committed again, so the newest `MAX_OLD_RANGES` of these
+    /// ranges are kept.
     pub(crate) fn forget_below(&self, min_offset: i64) {
         let all = &mut *self.0.lock();
         let mut old = all
@@ -34,8 +37,8 @@ impl EndedTransactions {
             .into_iter()
             .rev()
             .filter(|range| range.end <= min_offset);
-        if let Some(last) = old.nth(MAX_OLD_RANGES) {
-            all.forget_below(last.end);
+        if let Some(newest_to_forget) = old.nth(MAX_OLD_RANGES) {
+            all.forget_below(newest_to_forget.end);
         }
     }
 
@@ -52,7 +55,7 @@ impl EndedTransactions {
         self.0.lock().ranges()
     }
 
-    /// Exchanges the content with that of a table that nobody else uses.
+    /// Swaps the contents of the two sets. No other thread may be using `other`.
     pub(crate) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

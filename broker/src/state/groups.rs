@@ -1,4 +1,6 @@
-//! The table of consumer groups, and the groups that every master has.
+//! The broker's table of consumer group configurations. Implementing `Item` lets the generic `Table` store them. Each
+//! entry has a `base`, the settings of RocketMQ 4.x, and *extras*, the settings that RocketMQ 5.x adds, such as
+//! attributes.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use crate::base::decode_table;
 
 use super::table::{Entries, Item, Table};
 
+/// The built-in groups that every master has.
 pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
     minimq_protocol::name::BUILT_IN_GROUPS.map(SubscriptionGroupConfig::new)
 }
@@ -24,14 +27,16 @@ impl Item for SubscriptionGroupConfig {
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut all: FullGroupTable = decode_table(json)?;
-        for (name, group) in &mut all.subscription_group_table {
+        let mut table: FullGroupTable = decode_table(json)?;
+        // The map key overrides the name inside the entry.
+        for (name, group) in &mut table.subscription_group_table {
             Arc::make_mut(&mut group.base).group_name.clone_from(name);
         }
-        Ok((all.data_version, all.subscription_group_table))
+        Ok((table.data_version, table.subscription_group_table))
     }
 
     fn remove_unsupported(extras: &mut GroupExtras) -> Vec<AttributeError> {
+        // Attributes are validated by the kind of their owner, here a group.
         Owner::Group.remove_unsupported(&mut extras.attributes)
     }
 }
@@ -49,7 +54,7 @@ impl GroupTable {
         }
     }
 
-    /// The table without the settings that RocketMQ 5.x adds.
+    /// The table as RocketMQ 4.x's `SubscriptionGroupWrapper`, which lacks the extras.
     pub fn to_wrapper(&self) -> SubscriptionGroupWrapper {
         let (data_version, subscription_group_table) = self.to_map();
         SubscriptionGroupWrapper {

@@ -1,13 +1,16 @@
-//! Counts the messages that do not fit a consumer group's filter expression, because a property is missing or a value
-//! has the wrong type. Filter servers report these mismatches for each batch; this file sums them up and derives a
-//! warning for operators.
+//! Counts *mismatches*: cases in which a consumer group's filter expression refers to a property that a message lacks,
+//! or to a value of the wrong type. Filter servers (the processes that evaluate filters) report them for each batch.
+//! This file sums up the reports and derives a warning for operators.
+//!
+//! A `MismatchReport` has the number of evaluated messages (`checked`), the number with a wrong type (`mistyped`), and
+//! a count for each kind of mismatch (`kinds`, most frequent first).
 
 use minimq_protocol::internal::sql::MismatchReport;
 
-/// Size of a window. The warning depends on the last two windows, so that it follows a producer that changes its
-/// format.
+/// The number of evaluated messages that fill a counting window. The warning about wrong types uses only the current
+/// and the previous window, so it appears or clears soon after a producer changes its message format.
 const WINDOW_MESSAGES: i64 = 500;
-/// Minimum sample for a warning. Fewer messages say too little, for example about an optional property.
+/// Minimum sample for a warning. In a smaller sample, an optional property could be absent by chance.
 const MIN_MESSAGES: i64 = 20;
 
 #[derive(Debug, Default)]
@@ -27,7 +30,8 @@ impl Mismatches {
         }
     }
 
-    /// Describes a property that no message has had, or else the main mismatch if most recent messages had one.
+    /// Warns of a property that no message has had. Otherwise warns of the most frequent type mismatch, if more than
+    /// half of the recent messages had a value of the wrong type.
     pub(crate) fn warning(&self) -> Option<String> {
         if self.total.checked < MIN_MESSAGES {
             return None;
@@ -42,10 +46,10 @@ impl Mismatches {
         }
         let mut recent = self.previous.clone();
         recent.add(&self.current);
-        let main = recent
+        let most_frequent = recent
             .kinds
             .iter()
             .find(|kind| !kind.is_missing_property())?;
-        (recent.mistyped * 2 > recent.checked).then(|| main.describe(recent.checked))
+        (recent.mistyped * 2 > recent.checked).then(|| most_frequent.describe(recent.checked))
     }
 }

@@ -1,6 +1,17 @@
-//! The broker's in-memory metadata tables (topics, groups, offsets, locks, messages in flight and more), and the
-//! `Change`s that modify them. The journal stores these changes in the commit log and applies them here; nothing in
+//! The broker's in-memory metadata tables (`tables`), and the `Change`s that modify them (`change`, `compat_encoding`).
+//! Changes are persisted in the *journal*, the metadata records in the commit log, and then applied here. Nothing in
 //! this module writes to the log.
+//!
+//! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
+//! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
+//!   (topics that a group no longer subscribes to), and `late_starts` (groups that began after a topic's first
+//!   message).
+//! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
+//! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
+//!   `corrections` (for timestamps from a wrong clock).
+//! - Tiered storage: `archived` and `archive_change`.
+//! - Server-side filters: `deployed`, and `mismatches` (messages with missing or wrongly typed properties).
+//! - Generic containers: `table`, `nested_map` and `ranges`.
 
 mod account_quotas;
 mod archive_change;

@@ -28,7 +28,11 @@ impl<V: Clone> NestedMap<V> {
             .collect()
     }
 
-    /// The values of each outer name. Each batch is read when the iterator reaches it, as a snapshot of the journal requires.
+    /// Yields one batch of values for each outer name.
+    ///
+    /// The broker writes these batches to its log as a metadata snapshot, and may log other changes between two
+    /// batches. A batch that was read in advance could undo such a change on replay, so each is read only when the
+    /// iterator reaches it.
     pub(super) fn batches(&self) -> impl Iterator<Item = Vec<V>> {
         let names = Vec::from_iter(self.0.read().keys().cloned());
         names.into_iter().map(|outer| self.values_of(&outer))
@@ -60,6 +64,7 @@ impl<V: Clone> NestedMap<V> {
         self.0.write().remove(outer);
     }
 
+    /// Removes this inner name under every outer name.
     pub(super) fn remove_inner(&self, inner: &str) {
         self.0.write().retain(|_, values| {
             values.remove(inner);
@@ -67,6 +72,7 @@ impl<V: Clone> NestedMap<V> {
         });
     }
 
+    /// Exchanges the contents of the two maps.
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

@@ -1,9 +1,9 @@
-//! A set of numbers that is kept as ranges, so that only its gaps take memory.
+//! A set of integers stored as half-open ranges, so that a run of consecutive numbers takes a single entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Start → end. No two ranges touch.
+/// Maps each range's start to its exclusive end. No two ranges overlap or are adjacent.
 #[derive(Debug, Default)]
 pub(crate) struct Ranges(BTreeMap<i64, i64>);
 
@@ -16,7 +16,7 @@ impl FromIterator<Range<i64>> for Ranges {
 }
 
 impl Ranges {
-    /// The end of the range that has this number.
+    /// The exclusive end of the range that contains `number`, if any.
     pub(crate) fn end_of(&self, number: i64) -> Option<i64> {
         let (_, end) = self.0.range(..=number).next_back()?;
         (number < *end).then_some(*end)
@@ -26,6 +26,7 @@ impl Ranges {
         self.end_of(number).is_some()
     }
 
+    /// Adds a range, merging it with all ranges that it overlaps or adjoins.
     pub(crate) fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
         while let Some((&from, &to)) = self
             .0
@@ -40,7 +41,7 @@ impl Ranges {
         self.0.insert(start, end);
     }
 
-    /// The parts of this range that are not in the set.
+    /// The parts of `start..end` that are not in the set.
     pub(crate) fn gaps(&self, Range { start, end }: Range<i64>) -> Vec<Range<i64>> {
         let mut gaps = Vec::new();
         let mut next = self.end_of(start).unwrap_or(start);
@@ -52,7 +53,7 @@ impl Ranges {
         gaps
     }
 
-    /// Forgets the ranges that end at this number or below.
+    /// Removes the ranges that lie entirely below `number`. A range that contains `number` is kept whole.
     pub(crate) fn forget_below(&mut self, number: i64) {
         self.0.retain(|_, end| *end > number);
     }

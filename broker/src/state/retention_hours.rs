@@ -1,8 +1,12 @@
-//! Computes a topic's retention from its `reserve.time` attribute, the broker's configuration, and the retention
-//! recorded for it in the archive table.
+//! Computes how many hours a topic's messages are kept. The *effective* retention is the longer of two values:
 //!
-//! The configuration can differ between replicas and between restarts. So it can only raise the recorded retention;
-//! lowering that takes an admin request.
+//! - The *configured* retention: the topic's `reserve.time` attribute, or else a default from the broker's settings
+//!   (`deadLetterReserveTime` for dead-letter topics, `fileReservedTime` in general). A retry topic can inherit a
+//!   longer default from the topics that its consumer group reads.
+//! - The *recorded* retention, which the broker's metadata stores for each topic in the archive (tiered storage).
+//!
+//! Settings can differ between replicas and between restarts, so they must not shorten the recorded retention. Only an
+//! admin request can do that.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
@@ -20,14 +24,15 @@ pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
 }
 
 impl Tables {
-    /// The retention recorded in the archive table; 0 if the topic is not archived.
+    /// The topic's recorded retention; 0 if the topic is not archived.
     pub(crate) fn recorded_retention_hours(&self, topic: &str) -> i64 {
         self.archived
             .with_entry(topic, |entry| entry.hours)
             .unwrap_or(0)
     }
 
-    /// The retention that the topic's attributes and this configuration give it.
+    /// The retention requested by `reserve.time` or `deadLetterReserveTime`; without either, the longer of
+    /// `fileReservedTime` and a retry topic's inherited retention.
     pub(crate) fn configured_retention_hours(
         &self,
         config: &BrokerConfig,
@@ -70,19 +75,20 @@ impl Tables {
         }
     }
 
-    /// For a retry topic: the longest retention among the archived topics that its group reads.
+    /// The longest retention among the archived topics that the retry topic's consumer group reads. `None` if
+    /// `retry_topic` is not a retry topic, or the group reads no other topic.
     fn inherited_hours(&self, config: &BrokerConfig, retry_topic: &str) -> Option<i64> {
         let topics = self
             .offsets
             .topics_of(name::group_of_retry_topic(retry_topic)?);
-        let hours = |topic: &String| {
+        let archived_hours_of = |topic: &String| {
             let requested = archive_retention_hours(config, &self.topics.entry(topic)?);
             requested.max(Some(self.recorded_retention_hours(topic)))
         };
         topics
             .iter()
             .filter(|topic| *topic != retry_topic)
-            .filter_map(hours)
+            .filter_map(archived_hours_of)
             .max()
     }
 }

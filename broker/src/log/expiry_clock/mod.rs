@@ -143,7 +143,7 @@ impl ExpiryClock {
         // Add the corrections that other brokers have journaled. The monitor has this broker's own.
         for (member, corrections) in recorded {
             if Some(member) != monitor.history.member_id {
-                ages.include(corrections);
+                ages.add_corrections(corrections);
             }
         }
         Ok(ages)
