@@ -1,7 +1,8 @@
 //! How far a group has pulled from a queue, and which messages its filters have dropped on the way.
 //!
-//! Some consumers commit only after receiving a message. Their offset then stays before filtered-out messages, which
-//! must not make the group's lag look old.
+//! Some consumers commit their offset only after receiving a message. If the filter drops all new messages, the
+//! committed offset stays in front of them, and the group seems to have an ever older backlog. Lag statistics therefore
+//! skip the dropped ranges recorded here.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,12 +16,12 @@ pub(crate) struct PullProgress {
     dropped: Mutex<DroppedRuns>,
 }
 
-/// Runs of consecutive dropped messages.
+/// The queue offsets of two runs of consecutive dropped messages. Other runs are forgotten.
 #[derive(Debug, Default)]
 struct DroppedRuns {
     latest: Range<i64>,
     /// An earlier run that contained the committed offset when the next run started.
-    at_commit: Range<i64>,
+    at_committed_offset: Range<i64>,
 }
 
 impl PullProgress {
@@ -32,8 +33,8 @@ impl PullProgress {
         self.next.store(offset, Ordering::Relaxed);
     }
 
-    /// Records the offsets that a pull has read. A rewind clears the dropped runs, since the consumer may have another
-    /// filter now.
+    /// Records the offsets that a pull has read. A pull that starts before the previous one ended clears the dropped
+    /// runs, since the consumer may be reading them again with another filter.
     pub(crate) fn record_read(&self, offsets: Range<i64>) {
         if offsets.start < self.next() {
             *self.dropped.lock() = DroppedRuns::default();
@@ -50,7 +51,7 @@ impl PullProgress {
         } else if !offsets.is_empty() {
             let earlier = std::mem::replace(&mut runs.latest, offsets);
             if earlier.contains(&committed) {
-                runs.at_commit = earlier;
+                runs.at_committed_offset = earlier;
             }
         }
     }
@@ -58,7 +59,7 @@ impl PullProgress {
     /// The end of the dropped run that contains `offset`, or `offset` itself.
     pub(super) fn skip_dropped(&self, offset: i64) -> i64 {
         let runs = self.dropped.lock();
-        let run = [&runs.at_commit, &runs.latest]
+        let run = [&runs.at_committed_offset, &runs.latest]
             .into_iter()
             .find(|run| run.contains(&offset));
         run.map_or(offset, |run| run.end)

@@ -26,26 +26,27 @@ impl Stats {
         stopping: &CancellationToken,
     ) {
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
-        let mut second: u64 = 0;
+        let mut elapsed_seconds: u64 = 0;
         loop {
             tokio::select! {
                 () = stopping.cancelled() => return,
                 _ = ticks.tick() => {}
             }
             let now_ms = clock.now_ms();
+            // The store's throughput is sampled every second, and all other counters every `SAMPLE_INTERVAL`.
             let appended = &store.log_store().counters().appended_messages;
             self.store.tick(now_ms, appended.load(Ordering::Relaxed));
-            if second.is_multiple_of(SAMPLE_INTERVAL.as_secs()) {
-                let sample = second / SAMPLE_INTERVAL.as_secs();
+            if elapsed_seconds.is_multiple_of(SAMPLE_INTERVAL.as_secs()) {
+                let sample_index = elapsed_seconds / SAMPLE_INTERVAL.as_secs();
                 self.sample(Period::Minute, now_ms);
-                if sample.is_multiple_of(HOUR_STRIDE) {
+                if sample_index.is_multiple_of(HOUR_STRIDE) {
                     self.sample(Period::Hour, now_ms);
                 }
-                if sample.is_multiple_of(DAY_STRIDE) {
+                if sample_index.is_multiple_of(DAY_STRIDE) {
                     self.sample(Period::Day, now_ms);
                 }
             }
-            second += 1;
+            elapsed_seconds += 1;
         }
     }
 }

@@ -7,16 +7,17 @@ use crate::base::RwLock;
 
 use super::MAX_KEYS;
 
-/// Counters of one kind by name. If there are more than `MAX_KEYS` names, the others share one counter that is not
-/// reported.
+/// Maps each name to its counters, a `T`. Holds at most `MAX_KEYS` names.
 #[derive(Debug, Default)]
 pub struct Table<T> {
     by_name: RwLock<HashMap<Box<str>, Arc<T>>>,
+    /// Shared by all names that do not fit in the map. Never reported.
     overflow: Arc<T>,
 }
 
 impl<T: Default> Table<T> {
-    /// The counters of a name. Created if they do not exist.
+    /// Returns the counters for `name`, creating them if needed. If the map is full, a new name gets the shared
+    /// overflow counters.
     pub fn of(&self, name: &str) -> Arc<T> {
         if let Some(counters) = self.by_name.read().get(name) {
             return counters.clone();
@@ -33,12 +34,12 @@ impl<T: Default> Table<T> {
         self.by_name.read().get(name).cloned()
     }
 
-    /// All counters. The table is not locked while the result is used.
+    /// Returns a copy of all entries, so that the caller can iterate without holding the lock.
     pub fn all(&self) -> Vec<(Box<str>, Arc<T>)> {
         let by_name = self.by_name.read();
         by_name
             .iter()
-            .map(|(n, t)| (n.clone(), t.clone()))
+            .map(|(name, counters)| (name.clone(), counters.clone()))
             .collect()
     }
 

@@ -1,4 +1,5 @@
-//! Transactions of a topic: how many are open, how the others ended (`BrokerMetricsManager` of RocketMQ 5.3.3).
+//! Per-topic transaction metrics: how many transactions are open, and how the others ended (`BrokerMetricsManager` of
+//! RocketMQ 5.3.3). A transaction starts when its half (uncommitted) message is stored.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -12,7 +13,7 @@ pub enum Ending {
     Commit,
     /// The message was rolled back.
     Rollback,
-    /// The transaction was never decided.
+    /// The broker abandoned the transaction, because its producer never reported an outcome.
     GivenUp,
 }
 
@@ -22,21 +23,22 @@ pub struct Transactions {
     open: AtomicI64,
     /// The number of transactions that were rolled back.
     pub rolled_back: AtomicU64,
-    /// Committed transactions, by the time since their message was stored.
+    /// The commit latency histogram: the number of committed transactions in each bucket of `FINISH_ENDS_S`.
     pub committed: [AtomicU64; FINISH_ENDS_S.len() + 1],
-    /// Sum of these times, s.
+    /// The sum of all commit latencies, in seconds.
     pub seconds: AtomicU64,
 }
 
 impl Transactions {
-    /// Counts a new half message.
+    /// Records the start of a transaction.
     pub fn begun(&self) {
         self.open.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts the end of a transaction whose half message was stored `age_ms` ago. `counted`: its start was counted.
-    pub fn ended(&self, ending: Ending, age_ms: i64, counted: bool) {
-        if counted {
+    /// Records the end of a transaction that started `age_ms` ago. `was_counted_open` is false if it started before
+    /// this broker did, and so is not part of the open count.
+    pub fn ended(&self, ending: Ending, age_ms: i64, was_counted_open: bool) {
+        if was_counted_open {
             self.open.fetch_sub(1, Ordering::Relaxed);
         }
         match ending {
@@ -46,7 +48,10 @@ impl Transactions {
             }
             Ending::Commit => {
                 let seconds = u64::try_from(age_ms / 1000).unwrap_or(0);
-                let bucket = FINISH_ENDS_S.iter().filter(|end| seconds > **end).count();
+                let bucket = FINISH_ENDS_S
+                    .iter()
+                    .filter(|upper_bound| seconds > **upper_bound)
+                    .count();
                 if let Some(count) = self.committed.get(bucket) {
                     count.fetch_add(1, Ordering::Relaxed);
                 }
