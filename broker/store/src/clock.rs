@@ -15,7 +15,7 @@ pub enum StoreClock {
 }
 
 impl StoreClock {
-    /// A clock that stands at `now_ms` until the returned number is changed.
+    /// Creates a test clock set to `now_ms`, and returns it with the atomic that controls its time.
     #[must_use]
     pub fn manual(now_ms: i64) -> (Self, Arc<AtomicI64>) {
         let time = Arc::new(AtomicI64::new(now_ms));

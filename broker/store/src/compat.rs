@@ -1,11 +1,11 @@
-//! Released functions that more general ones have replaced. They stay so that programs written against a release compile.
+//! Wrappers that keep the store's public API backward compatible. Each calls the more general method that replaces it.
 
 use crate::append::message::{AppendMessage, AppendOutcome};
 use crate::append::{Appended, Author};
 use crate::log_store::LogStore;
 
 impl LogStore {
-    /// [`LogStore::append_as`] for a producer.
+    /// Appends a producer's messages to the commit log: [`LogStore::append_as`] with `Author::Producer`.
     pub fn append(
         &self,
         messages: &[AppendMessage<'_>],
@@ -14,7 +14,7 @@ impl LogStore {
         self.append_as(Author::Producer, messages, outcomes)
     }
 
-    /// [`LogStore::append_blocking_as`] for a producer.
+    /// The blocking form of `append`: [`LogStore::append_blocking_as`] with `Author::Producer`.
     pub fn append_blocking(
         &self,
         messages: &[AppendMessage<'_>],

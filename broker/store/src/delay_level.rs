@@ -1,5 +1,6 @@
-//! The topic for delayed messages, and when they are due (`ScheduleMessageService` of RocketMQ 4.9.8). The levels are
-//! those of [`minimq_protocol::delay_level`].
+//! Computes when delayed messages are due (`ScheduleMessageService` of RocketMQ 4.9.8). Until then they wait in an
+//! internal topic: `SCHEDULE_TOPIC` if they have a *delay level*, an index into a configured list of delays, or
+//! `TIMER_TOPIC` if they have an exact delivery time. Wraps [`minimq_protocol::delay_level`] for the store.
 
 use minimq_protocol::name::TIMER_TOPIC;
 use minimq_protocol::properties::{Properties, name};
@@ -10,7 +11,7 @@ use crate::error::StoreError;
 /// Topic for delayed messages. Those of level L are in queue L - 1.
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
-/// The levels of `messageDelayLevel`. The first one is level 1.
+/// The delays listed in the setting `messageDelayLevel`. The first is level 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DelayLevels(delay_level::DelayLevels);
 
@@ -18,14 +19,14 @@ impl DelayLevels {
     /// Reads `1s 5s 10s ... 2h`.
     ///
     /// # Errors
-    /// The first piece that is not a number followed by `s`, `m`, `h` or `d`.
+    /// Returns the first item that is not a number followed by `s`, `m`, `h` or `d`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let levels = delay_level::DelayLevels::parse(text);
         levels.map(Self).map_err(|error| error.item)
     }
 
     /// As [`DelayLevels::parse`], with an error that names the setting.
-    pub(crate) fn of_setting(text: &str) -> Result<Self, StoreError> {
+    pub(crate) fn parse_setting(text: &str) -> Result<Self, StoreError> {
         Self::parse(text).map_err(|piece| StoreError::Config {
             key: "messageDelayLevel",
             value: text.to_owned(),
@@ -47,8 +48,9 @@ impl DelayLevels {
         delay.unwrap_or(1_000)
     }
 
-    /// When the message of a record in the schedule topic or the timer topic is due. This is the tags code of its queue entry. `None` if
-    /// the record belongs to another topic or has no level above 0.
+    /// When a delayed message is due, in ms since 1970. Its consume queue entry stores this time in place of the tag
+    /// hash. `None` if `topic` is neither of the two internal topics, or if a message in `SCHEDULE_TOPIC` has no level
+    /// above 0.
     #[must_use]
     pub fn due_time(
         &self,

@@ -1,4 +1,5 @@
-//! Verifies the checksums of a range of the open commit log, and adds the corrupt parts to the store's damage list.
+//! Verifies the checksums of a range of the commit log while the store is running. Corrupt ranges are added to the
+//! `DamageList`, the store's record of known corruption, where they wait for an intact copy from another broker.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use crate::damage::{DamageList, DamagedRange, DamagedRecord};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
-/// Checks the records that begin in a range, whose start must be that of a record. Calls `visit` for the intact ones,
-/// and lists the corrupt parts. Returns the start of the first record that was not checked.
+/// Checks the records that begin in `range`, which must start at a record boundary. Calls `visit` for each intact
+/// record, and adds corrupt ranges to `damage`. Returns the offset of the first record that was not checked.
 pub(crate) fn check_records(
     log: &CommitLog,
     damage: &DamageList,
@@ -25,17 +26,17 @@ pub(crate) fn check_records(
     read_from: ReadFrom,
     visit: &mut dyn FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<i64, StoreError> {
-    let end = log.max_offset().get();
-    let files = for_reading(&log.files_in(range.start, end), read_from);
+    let log_end = log.max_offset().get();
+    let files = read_handles(&log.files_in(range.start, log_end), read_from);
     let from = range.start.max(log.min_offset().get());
     let mut scanner = LogScanner::over_files(Arc::clone(&files), from, VerifyBody::Crc);
-    while scanner.position() < range.end.min(end) {
-        let at = scanner.position();
-        if let Some(listed) = damage.part_at(PhysicalOffset(at)) {
-            scanner.seek(listed.log_range().end);
+    while scanner.position() < range.end.min(log_end) {
+        let offset = scanner.position();
+        if let Some(known_corruption) = damage.part_at(PhysicalOffset(offset)) {
+            scanner.seek(known_corruption.log_range().end);
             continue;
         }
-        let (size, record, reason) = match scanner.step(end)? {
+        let (size, record, reason) = match scanner.step(log_end)? {
             Step::Record(record) => {
                 visit(&record)?;
                 continue;
@@ -49,27 +50,30 @@ pub(crate) fn check_records(
             } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
             Step::Nothing { reason, .. } => (None, None, reason),
         };
-        let queued_in = |range| queues.record_starts(&range);
+        // If the corrupt record's size is unknown, search for the next intact record. A message body can imitate a
+        // record, so the search uses the offsets in the consume queues to recognize real ones.
+        let indexed_record_starts = |range| queues.record_starts(&range);
         let to = match size {
-            Some(size) => at + size as i64,
+            Some(size) => offset + size as i64,
             None => RecordSearch::new(&files)
-                .end_of_corruption(at, end, |_| true, queued_in)?
-                .unwrap_or(end),
+                .end_of_corruption(offset, log_end, |_| true, indexed_record_starts)?
+                .unwrap_or(log_end),
         };
-        tracing::error!(from = at, to, reason, "damaged part of the commit log");
+        tracing::error!(from = offset, to, reason, "damaged part of the commit log");
         let found = DamagedRange {
             record,
-            ..DamagedRange::without_record(at..to, reason)
+            ..DamagedRange::without_record(offset..to, reason)
         };
         damage.add(found, DamageState::Waiting);
-        // The list may have shortened the new part to where an older one begins. Return to `at`, so that the loop skips
-        // each part as listed.
-        scanner.seek(at);
+        // If the new range overlaps a known one, the list may have shortened it. Seek back to its start, so that the
+        // check at the top of the loop skips exactly the ranges that are listed.
+        scanner.seek(offset);
     }
     Ok(scanner.position())
 }
 
-pub(crate) fn for_reading(files: &[Arc<LogFile>], read_from: ReadFrom) -> Arc<Vec<Arc<LogFile>>> {
+/// Returns read-only handles of `files`, which use or bypass the page cache as `read_from` says.
+pub(crate) fn read_handles(files: &[Arc<LogFile>], read_from: ReadFrom) -> Arc<Vec<Arc<LogFile>>> {
     Arc::new(
         files
             .iter()

@@ -1,6 +1,7 @@
-//! Reads and restores the next offsets of consume queues, for the snapshots in the journal (the broker's own state,
-//! replicated as records in the commit log). A replica that has copied no message of a queue has no other way to learn
-//! that queue's next offset.
+//! Reads and restores each queue's *next offset*: the queue offset that its next message will get.
+//!
+//! A replica normally derives this offset from the messages that it copies, but it may have copied no message of a
+//! queue. So the broker includes the next offsets in the metadata snapshots that it replicates through the commit log.
 
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
@@ -13,7 +14,7 @@ pub fn topics_with_offsets(store: &Store) -> Vec<String> {
         .with_queue_offsets(|offsets| offsets.topics())
 }
 
-/// Id and next offset of each queue of a topic that has had a message.
+/// Returns `(queue id, next offset)` for each of the topic's queues that has had a message.
 #[must_use]
 pub fn next_offsets(store: &Store, topic: &str) -> Vec<(i32, i64)> {
     store
@@ -21,7 +22,7 @@ pub fn next_offsets(store: &Store, topic: &str) -> Vec<(i32, i64)> {
         .with_queue_offsets(|offsets| offsets.of_topic(topic).collect())
 }
 
-/// As [`next_offsets`], with the end that the log has at the same moment.
+/// Returns [`next_offsets`] and the end offset of the commit log, both read at the same moment.
 #[must_use]
 pub fn next_offsets_at_end(store: &Store, topic: &str) -> (Vec<(i32, i64)>, PhysicalOffset) {
     store
@@ -29,21 +30,33 @@ pub fn next_offsets_at_end(store: &Store, topic: &str) -> (Vec<(i32, i64)>, Phys
         .with_queue_offsets(|offsets| (offsets.of_topic(topic).collect(), store.log().max_offset()))
 }
 
-/// Raises the next offsets of a topic's queues to `ends`: the queue ids and next offsets as of log offset `at`. Does
-/// nothing if the topic was deleted since.
-pub fn restore_next_offsets(store: &Store, topic: &str, ends: &[(i32, i64)], at: PhysicalOffset) {
-    if store.is_deleted(topic, at) {
+/// Raises the next offsets of a topic's queues to `saved_offsets`: pairs of `(queue id, next offset)` that were saved
+/// at commit log offset `saved_at`. Does nothing if the topic was deleted after that point.
+pub fn restore_next_offsets(
+    store: &Store,
+    topic: &str,
+    saved_offsets: &[(i32, i64)],
+    saved_at: PhysicalOffset,
+) {
+    if store.is_deleted(topic, saved_at) {
         return;
     }
-    for &(queue_id, end) in ends.iter().filter(|(_, end)| *end > 0) {
+    for &(queue_id, next_offset) in saved_offsets
+        .iter()
+        .filter(|(_, next_offset)| *next_offset > 0)
+    {
         let had_messages = store.log_store().with_queue_offsets(|offsets| {
             let had_messages = offsets.get(topic, queue_id) > Some(0);
-            offsets.raise(topic, queue_id, end);
+            offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // A queue with messages gets its offsets from them, even if they are not dispatched yet.
+        // The queue has had no message here, so tell its consume queue (its index) where to start. Otherwise the
+        // messages determine the start, even if they are not indexed yet.
         if !had_messages {
-            store.queues().get_or_create(topic, queue_id).begin_at(end);
+            store
+                .queues()
+                .get_or_create(topic, queue_id)
+                .begin_at(next_offset);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Types for the two kinds of offsets, so that they cannot be confused.
 
-/// A position in the commit log, in bytes from its original start.
+/// A byte position in the commit log. It counts from the first byte ever written, even after old files are deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PhysicalOffset(pub i64);
 

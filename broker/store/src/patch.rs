@@ -46,7 +46,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     // There are four sources of candidates. First: the record with which the journal's queue ended before recovery, if
     // the queue is shorter now.
     let dropped_from_queue = pre_recovery
-        .journal_end
+        .last_journal_record
         .clone()
         .filter(|log_range| is_loss(log_range) && log_range.end > queue_end);
     // Second: journal records that recovery truncated. These two sources count only if the record was flushed.
@@ -63,7 +63,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
-    // Third: corrupt ranges that contain the journal's topic name. Fourth: `unreadable`, a corrupt journal record that
+    // Third: corrupt ranges that contain the journal's topic name. Fourth: `last_corrupt_record`, a corrupt journal record that
     // recovery recognised by its header.
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
@@ -73,7 +73,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
             may_be_last_record(log_range) && contains_journal_topic(store, log_range)
         });
     flushed_candidates
-        .chain(pre_recovery.unreadable.clone())
+        .chain(pre_recovery.last_corrupt_record.clone())
         .filter(may_be_last_record)
         .chain(damaged)
         .max_by_key(|log_range| log_range.start)

@@ -9,5 +9,5 @@ const CACHE_LINE: usize = 64;
 pub(crate) fn prefetch(bytes: &[u8]) {
     let last = bytes.last().copied().unwrap_or(0);
     let lines = bytes.iter().step_by(CACHE_LINE);
-    std::hint::black_box(lines.fold(last, |all, byte| all | byte));
+    std::hint::black_box(lines.fold(last, |combined, byte| combined | byte));
 }

@@ -1,12 +1,13 @@
-//! The offset and length of a record in the commit log. Consume queues supply them to find records behind corrupt bytes.
+//! The offset and length of a record in the commit log. When a scan of the log hits corrupt bytes, it cannot tell where
+//! the next record starts. It then uses the locations stored in the consume queues (the per-queue indexes of the log).
 
 use crate::offset::PhysicalOffset;
 
-/// Position of a record according to a queue entry.
+/// A record's location in the commit log, according to a consume queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordPlace {
     /// The record's log offset.
     pub at: PhysicalOffset,
-    /// The record's length.
+    /// The record's length in bytes.
     pub size: i32,
 }

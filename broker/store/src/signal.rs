@@ -6,32 +6,35 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Threads and tasks wait until a condition on atomics is true. After changing these atomics, call [`Signal::notify`].
+/// A condition variable for both threads and async tasks, whose condition reads the caller's own atomics. After
+/// changing those atomics, call [`Signal::notify`].
 #[derive(Debug, Default)]
 pub struct Signal {
     /// Number of threads and tasks that wait.
-    sleepers: AtomicUsize,
-    tasks: Mutex<Vec<Waker>>,
+    waiter_count: AtomicUsize,
+    /// The wakers of the waiting tasks. This mutex is also the one that threads use with `condvar`.
+    wakers: Mutex<Vec<Waker>>,
     condvar: Condvar,
 }
 
 impl Signal {
-    /// Wakes all waiting threads and tasks. Only one load if there are none.
+    /// Wakes all waiting threads and tasks. If there are none, this costs only a fence and an atomic load.
     pub fn notify(&self) {
-        // The change must be visible before `sleepers` is read. Waiting threads have a matching fence.
+        // Pairs with the fences in `wait` and `poll`, so that no wakeup is lost: either the waiter sees the caller's
+        // change, or this thread sees the waiter in `waiter_count`.
         fence(Ordering::SeqCst);
         self.notify_after_fence();
     }
 
     /// As [`Signal::notify`], for a caller that has executed a `SeqCst` fence since the change.
     pub(crate) fn notify_after_fence(&self) {
-        if self.sleepers.load(Ordering::Relaxed) == 0 {
+        if self.waiter_count.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let tasks = std::mem::take(&mut *self.tasks.lock());
-        self.sleepers.fetch_sub(tasks.len(), Ordering::Relaxed);
+        let wakers = std::mem::take(&mut *self.wakers.lock());
+        self.waiter_count.fetch_sub(wakers.len(), Ordering::Relaxed);
         self.condvar.notify_all();
-        tasks.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Waits until `condition` is true, for at most `timeout`. Returns the condition's last value.
@@ -40,8 +43,8 @@ impl Signal {
             return true;
         }
         let deadline = Instant::now() + timeout;
-        let mut guard = self.tasks.lock();
-        self.sleepers.fetch_add(1, Ordering::Relaxed);
+        let mut guard = self.wakers.lock();
+        self.waiter_count.fetch_add(1, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         let is_met = loop {
             if condition() {
@@ -51,7 +54,7 @@ impl Signal {
                 break condition();
             }
         };
-        self.sleepers.fetch_sub(1, Ordering::Relaxed);
+        self.waiter_count.fetch_sub(1, Ordering::Relaxed);
         is_met
     }
 
@@ -60,10 +63,10 @@ impl Signal {
         if condition() {
             return true;
         }
-        let mut tasks = self.tasks.lock();
-        if !tasks.iter().any(|known| known.will_wake(waker)) {
-            tasks.push(waker.clone());
-            self.sleepers.fetch_add(1, Ordering::Relaxed);
+        let mut wakers = self.wakers.lock();
+        if !wakers.iter().any(|known| known.will_wake(waker)) {
+            wakers.push(waker.clone());
+            self.waiter_count.fetch_add(1, Ordering::Relaxed);
         }
         fence(Ordering::SeqCst);
         condition()

@@ -31,7 +31,8 @@ impl ActiveFile {
         self.file.base + self.writer.position() as i64
     }
 
-    /// Makes the written bytes visible to readers. If the disk has no room for them, nothing was written.
+    /// Writes any buffered bytes to the file (`save`), and makes them visible to readers. If that fails, for example on
+    /// a full disk, all unpublished bytes are discarded.
     pub(super) fn publish(&mut self) -> Result<(), Arc<Refusal>> {
         if let Err(error) = self.writer.save() {
             self.writer.rewind(self.writer.region().published());
@@ -42,12 +43,13 @@ impl ActiveFile {
         Ok(())
     }
 
-    /// Writes an end mark if there is room for one. Leaves the rest of the file as it is.
+    /// Finishes the file: writes an end mark (the remaining length and a magic number) if it fits, and then moves the
+    /// write position to the end of the file without overwriting the bytes in between.
     pub(super) fn end_file(&mut self) -> Result<(), Arc<Refusal>> {
-        let left = self.writer.room();
+        let remaining_len = self.writer.room();
         if let Some(end_mark) = self.writer.next(BLANK_LEN) {
             let (size, magic) = end_mark.split_at_mut(BLANK_LEN / 2);
-            size.copy_from_slice(&(left as i32).to_be_bytes());
+            size.copy_from_slice(&(remaining_len as i32).to_be_bytes());
             magic.copy_from_slice(&MAGIC_BLANK.to_be_bytes());
             self.writer.advance(BLANK_LEN);
             self.publish()?;

@@ -1,5 +1,7 @@
-//! The file descriptor of a commit-log file. It is *pinned* while the file must stay open. Otherwise it is in the cache
-//! of open files, which may close it; the next read that may block reopens the file.
+//! A handle to a commit log file that can be closed and reopened, to limit the number of open file descriptors.
+//!
+//! While *pinned*, the handle holds the file open itself. Otherwise the file is in a shared cache of open files, which
+//! may close it at any time; `get_or_open` then reopens it.
 
 use std::io;
 use std::sync::Arc;
@@ -20,6 +22,8 @@ pub(crate) struct Descriptor {
 
 impl Descriptor {
     pub(crate) fn new(file: Arc<dyn DiskFile>, cache: Arc<OpenFiles>, reopen: Reopen) -> Self {
+        // The cache identifies a file by a sequence of files and a start offset in it. A fresh sequence id makes this
+        // key unique, so the offset does not matter.
         let id = FileId {
             sequence_id: cache.new_sequence_id(),
             start: 0,
@@ -48,17 +52,19 @@ impl Descriptor {
         }
         match (self.reopen)() {
             Ok(file) => {
-                // Only old files get closed, and those are read sequentially. The read-ahead hint was lost with the
-                // previous descriptor.
+                // Set the read-ahead hint again, since it was lost when the file was closed. Only old files get closed,
+                // and those are read sequentially.
                 file.expect_sequential_reads();
                 self.cache.insert(self.id, Arc::clone(&file));
                 Ok(file)
             }
-            // Retention may have pinned and deleted the file meanwhile.
+            // The file may have expired since the check above. Retention pins a file before deleting it, so the pinned
+            // descriptor is then still readable.
             Err(error) => self.pinned().ok_or(error),
         }
     }
 
+    /// Opens the file if necessary, and keeps it open until `unpin`.
     pub(super) fn pin(&self) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.get_or_open()?;
         *self.pinned.write() = Some(Arc::clone(&file));

@@ -1,11 +1,12 @@
 //! An entry of a consume queue: 20 bytes that refer to a record in the commit log (`ConsumeQueue` of RocketMQ 4.9.8).
 //!
-//! `queue` finds entries in files. `ext` reads the extension unit that a tag field may refer to.
+//! A *filler* is a placeholder entry at the queue offset of a message that this store does not have. An *extension
+//! unit* holds additional filter data for an entry, in a separate file (see the sibling module `ext`).
 
 /// Bytes of one entry.
 pub const ENTRY_LEN: usize = 20;
 
-/// Size field of a filler entry, which replaces a message that this store does not have.
+/// The value of `size` that marks a filler entry.
 pub const FILLER_SIZE: i32 = i32::MAX;
 
 /// A reference from a queue to a record in the commit log.
@@ -51,7 +52,7 @@ impl QueueEntry {
         self.physical_offset == 0 && self.size == FILLER_SIZE
     }
 
-    /// Whether the entry was written. True for filler, false for zeros.
+    /// Whether the entry was written, even as a filler. False for the zeroed, unused part of a file.
     pub fn is_written(&self) -> bool {
         self.physical_offset >= 0 && self.size > 0
     }

@@ -1,7 +1,10 @@
 //! Hides the entries of a consume queue whose records lie below a commit-log offset, the *low watermark* of its topic.
 //!
-//! Only memory changes. The broker persists low watermarks in its journal (records in the log). So if a failover
-//! discards such a record, the hidden messages are still there.
+//! The queue keeps the watermark in two forms: `low_watermark` is the commit log offset, and `hidden_below` is the
+//! corresponding queue offset.
+//!
+//! Hiding changes only memory and deletes nothing, so it can be undone. That is needed because the broker persists each
+//! watermark as a commit log record, which a failover may discard.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -18,6 +21,7 @@ impl ConsumeQueue {
             self.low_watermark
                 .fetch_max(low_watermark, Ordering::Relaxed);
             if writer.physical_end <= low_watermark {
+                // Even the queue's last record ends at or below the watermark, so hide all entries.
                 self.hidden_below
                     .fetch_max(self.max_offset(), Ordering::AcqRel);
                 return Ok(());
@@ -26,10 +30,10 @@ impl ConsumeQueue {
             // Search without the lock, so that adding entries does not wait. If the queue is reset or truncated
             // meanwhile, its generation changes, and the search is repeated.
             drop(writer);
-            let first = self.first_above(low_watermark)?;
+            let first_visible = self.queue_offset_at_log_offset(low_watermark)?;
             let writer = self.writer.lock();
             if writer.generation == generation {
-                self.hidden_below.fetch_max(first, Ordering::AcqRel);
+                self.hidden_below.fetch_max(first_visible, Ordering::AcqRel);
                 return Ok(());
             }
         }
@@ -38,14 +42,14 @@ impl ConsumeQueue {
     /// Makes the entries of the records from `low_watermark` on visible again.
     pub(super) fn lower_low_watermark(&self, low_watermark: i64) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
-        let first = self.search_from(self.stored_min(), low_watermark)?;
+        let first_visible = self.search_from(self.stored_min(), low_watermark)?;
         self.low_watermark.store(low_watermark, Ordering::Relaxed);
-        self.hidden_below.store(first, Ordering::Release);
+        self.hidden_below.store(first_visible, Ordering::Release);
         Ok(())
     }
 
     /// The queue offset after the last message that starts below `log_offset`.
-    pub(crate) fn first_above(&self, log_offset: i64) -> Result<i64, StoreError> {
+    pub(crate) fn queue_offset_at_log_offset(&self, log_offset: i64) -> Result<i64, StoreError> {
         Ok(self
             .search_from(self.min_offset(), log_offset)?
             .max(self.min_offset()))
@@ -57,26 +61,32 @@ impl ConsumeQueue {
         while low < high {
             let middle = low + (high - low) / 2;
             match self.first_message_in(middle..high)? {
-                Some((queue_offset, at)) if at < log_offset => low = queue_offset + 1,
+                Some((queue_offset, record_offset)) if record_offset < log_offset => {
+                    low = queue_offset + 1
+                }
                 _ => high = middle,
             }
         }
         Ok(low)
     }
 
-    /// Queue offset and log offset of the first of these entries that has a message. A corrupt entry that points too
-    /// far back is skipped, because it would hide the messages before it.
+    /// Finds the first valid entry in `queue_offsets`, and returns its (queue offset, commit log offset).
+    ///
+    /// Skips fillers, which are placeholders for messages that the store does not have. Also skips a corrupt entry that
+    /// is out of order with its predecessor: its log offset is too low, so the binary search would wrongly hide the
+    /// messages before it.
     fn first_message_in(
         &self,
         queue_offsets: Range<i64>,
     ) -> Result<Option<(i64, i64)>, StoreError> {
-        // The cleaner may delete files during the search.
+        // Retention may delete the queue's oldest files during the search, so reread the first stored offset for each
+        // entry.
         for queue_offset in queue_offsets.filter(|queue_offset| *queue_offset >= self.stored_min())
         {
             if let Some(entry) = self.entry(queue_offset)?.filter(|entry| !entry.is_filler())
                 && self
                     .entry(queue_offset - 1)?
-                    .is_none_or(|before| !before.is_out_of_order_with(&entry))
+                    .is_none_or(|previous| !previous.is_out_of_order_with(&entry))
             {
                 return Ok(Some((queue_offset, entry.physical_offset)));
             }

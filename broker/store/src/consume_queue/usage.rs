@@ -1,4 +1,7 @@
 //! Estimates how many bytes a consume queue's records take in the commit log, as their number times their mean size.
+//!
+//! The queue offsets `min_offset()..max_offset()` are readable. Those in `stored_min()..min_offset()` are purged or
+//! expired, but still stored.
 
 use std::ops::Range;
 
@@ -7,9 +10,9 @@ use super::queue::ConsumeQueue;
 use super::{Blocking, ReadError};
 
 /// A sample consists of this many evenly spaced runs of entries.
-const RUNS: i64 = 16;
-/// Entries in a run: about one page.
-const RUN_LEN: i64 = 200;
+const SAMPLE_RUNS: i64 = 16;
+/// About one disk page of consecutive entries.
+const ENTRIES_PER_RUN: i64 = 200;
 
 /// A sum of record sizes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,6 +23,8 @@ pub(super) struct RecordSizes {
 }
 
 impl RecordSizes {
+    /// Counts the entry's record. Ignores an entry that points to no record, and so has no `physical_end` (end offset
+    /// in the commit log).
     pub(super) fn add(&mut self, entry: &QueueEntry) {
         if entry.physical_end().is_some() {
             self.count += 1;
@@ -41,7 +46,8 @@ pub struct QueueUsage {
     pub bytes: i64,
     /// Bytes of the messages that are purged or expired, but still in the log.
     pub purged_bytes: i64,
-    /// Whether the mean size is that of just the readable messages, so that a sample would not improve it.
+    /// Whether the sizes summed in memory cover exactly the readable messages, so that `refine` would not improve
+    /// `bytes`.
     pub is_exact: bool,
     /// The log offset of the newest record. It may be wrong after the log was truncated.
     pub newest_at: i64,
@@ -74,10 +80,10 @@ impl QueueUsage {
 }
 
 fn sampled_bytes(queue: &ConsumeQueue, offsets: Range<i64>) -> Result<i64, ReadError> {
-    let step = ((offsets.end - offsets.start) / RUNS).max(RUN_LEN);
+    let step = ((offsets.end - offsets.start) / SAMPLE_RUNS).max(ENTRIES_PER_RUN);
     let (mut sizes, mut run) = (RecordSizes::default(), Vec::new());
     for from in offsets.clone().step_by(step as usize) {
-        let count = RUN_LEN.min(offsets.end - from) as usize;
+        let count = ENTRIES_PER_RUN.min(offsets.end - from) as usize;
         queue.read(from, count, &mut run, Blocking::Allowed)?;
         entries(&run).for_each(|entry| sizes.add(&entry));
     }

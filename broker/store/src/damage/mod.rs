@@ -1,5 +1,6 @@
-//! Corruption in the commit log: the types that describe a corrupt range, and the test for torn writes. `list` tracks
-//! all corrupt ranges of a store, and `files` persists them across restarts.
+//! Corruption ("damage") in the commit log: the types that describe a corrupt range, and the test for torn writes.
+//! `list` tracks all corrupt ranges of a store, `files` persists them across restarts, and `report` holds the result of
+//! recovery.
 
 pub(crate) mod files;
 pub(crate) mod list;
@@ -13,12 +14,12 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 pub use list::DamageList;
 
-/// Disks write or lose whole sectors. So if a write was incomplete, at least this many zero bytes follow each other, or
-/// they reach the start or end of the text.
-pub(crate) const SECTOR: usize = 512;
+/// The size of a disk sector in bytes. Disks write or lose whole sectors, and a lost sector reads as zeros. So a torn
+/// write leaves either this many consecutive zeros inside a field, or zeros at the field's start or end.
+pub(crate) const SECTOR_SIZE: usize = 512;
 
-/// Whether properties look like an incomplete write: they are not UTF-8, start or end with a zero byte, or contain a
-/// whole sector of them. Other zero bytes are unusual, but a producer may have sent them.
+/// Whether a record's encoded message properties look like a torn write: they are not UTF-8, start or end with a zero
+/// byte, or contain a whole sector of zeros. Other zero bytes are unusual, but a producer may have sent them.
 #[must_use]
 pub fn is_torn(properties: &[u8]) -> bool {
     if simdutf8::basic::from_utf8(properties).is_err() {
@@ -27,11 +28,11 @@ pub fn is_torn(properties: &[u8]) -> bool {
     if memchr::memchr(0, properties).is_none() {
         return false;
     }
-    let at_border = properties.first() == Some(&0) || properties.last() == Some(&0);
-    at_border
+    let has_zero_at_edge = properties.first() == Some(&0) || properties.last() == Some(&0);
+    has_zero_at_edge
         || properties
             .split(|byte| *byte != 0)
-            .any(|zeros| zeros.len() >= SECTOR)
+            .any(|zeros| zeros.len() >= SECTOR_SIZE)
 }
 
 /// A damaged part of the log.
@@ -41,7 +42,7 @@ pub struct DamagedRange {
     pub from: PhysicalOffset,
     /// The first byte after the range, which is the start of the next intact record.
     pub to: PhysicalOffset,
-    /// The record, if its head is valid.
+    /// The identity of the corrupt record, if its header is valid.
     pub record: Option<DamagedRecord>,
     /// What is wrong.
     pub reason: String,

@@ -9,25 +9,25 @@ use crate::offset::PhysicalOffset;
 /// Result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Whether the last stop was clean (no `abort` file).
+    /// Whether the last shutdown was clean, that is, it removed the marker file `abort`.
     pub clean: bool,
-    /// The first byte that was read.
+    /// The commit log offset at which recovery began to scan.
     pub scanned_from: PhysicalOffset,
     /// The end of the log after recovery.
     pub end: PhysicalOffset,
     /// The log is known to have been on disk up to here.
     pub durable: PhysicalOffset,
-    /// Number of whole records found.
+    /// The number of complete records that the scan found.
     pub records: u64,
-    /// Damaged parts of the log before its end.
+    /// The corrupt ranges before `end`, which stay in the log.
     pub damaged: Vec<DamagedRange>,
-    /// What was cut off the end, if anything.
+    /// What was truncated from the end of the log, if anything.
     pub cut: Option<Cut>,
     /// Files that were too short and were extended with zeros.
     pub extended: Vec<PathBuf>,
-    /// Files after the end that were deleted.
+    /// Files that were deleted because they lay beyond `end`.
     pub deleted: Vec<PathBuf>,
-    /// How long it took.
+    /// How long recovery took.
     pub elapsed: Duration,
 }
 
@@ -36,7 +36,7 @@ pub struct RecoveryReport {
 pub struct Cut {
     /// The new end of the log.
     pub at: PhysicalOffset,
-    /// Records that were cut although their heads are valid.
+    /// The truncated records that had a valid header.
     pub records: Vec<DamagedRange>,
     /// Why the log ends here.
     pub reason: String,

@@ -102,8 +102,8 @@ impl Derived for DerivedData<'_> {
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             // A record that is truncated on request must not be reported as lost.
-            journal_end: self.last_journal_record()?.filter(|_| !self.is_truncating),
-            unreadable: None,
+            last_journal_record: self.last_journal_record()?.filter(|_| !self.is_truncating),
+            last_corrupt_record: None,
         };
         self.index
             .load(was_clean_shutdown, checkpoint.index_timestamp)

@@ -1,16 +1,17 @@
-//! Adds an entry to consume queues and index for every new record of the log. The index never delays the queues.
+//! Dispatch: follows the commit log, and adds each new record to its consume queue and to the key index. Separate
+//! threads do the two jobs, so slow indexing never delays consumers.
 //!
-//! | module | what |
+//! | module | purpose |
 //! |---|---|
 //! | `tailer` | reads records of the log in batches, up to a limit, and skips corrupt ranges |
 //! | [`dispatcher`] | the thread that fills consume queues and notifies consumers that wait for messages |
 //! | [`indexer`] | the thread that fills the index |
-//! | `checkpointer` | the thread that writes queues and index to disk, and then the checkpoint |
-//! | [`derived`] | fills queues and index during recovery |
-//! | `last_stop` | where the log and the journal ended before recovery |
+//! | `checkpointer` | the thread that flushes queues and index, and then writes the checkpoint for recovery |
+//! | [`derived`] | rebuilds the data derived from the log (queues and index) during recovery |
+//! | `last_stop` | remembers where the log ended before recovery, to detect a lost last metadata record |
 //!
-//! The log offsets are ordered: `indexed ≤ dispatched ≤ CommitLog::dispatch_limit ≤ published` (the readable end of the
-//! log). See the assertions in `Dispatcher::advance` and `Indexer::index_batch`.
+//! In log offsets, the indexer never passes the dispatcher, the dispatcher never passes `CommitLog::dispatch_limit`,
+//! and that limit never passes the readable end of the log.
 
 pub(crate) mod checkpointer;
 pub mod derived;

@@ -34,10 +34,10 @@ impl Index {
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
             return Ok(None);
         };
-        let log_range = first.position.physical..last.position.physical + 1;
+        let log_range = first.position.log_offset..last.position.log_offset + 1;
         let mut expected: ExpectedKeys = keys
             .iter()
-            .map(|key| ((key.position.physical, key.hash), key.timestamp))
+            .map(|key| ((key.position.log_offset, key.hash), key.timestamp))
             .collect();
         let files = self.files.read().clone();
         for file in files {

@@ -165,7 +165,7 @@ impl IndexFile {
                     .add(self.geometry, &*file, key)
                     .map_err(self.error("read"))?;
                 *next = key.position;
-                next.number += 1;
+                next.index_in_record += 1;
             }
         }
         Ok(keys.len() <= room)
@@ -371,7 +371,7 @@ impl State {
     }
 
     fn add(&mut self, geometry: Geometry, file: &dyn DiskFile, key: &Key) -> io::Result<()> {
-        let (key_hash, physical, timestamp) = (key.hash, key.position.physical, key.timestamp);
+        let (key_hash, physical, timestamp) = (key.hash, key.position.log_offset, key.timestamp);
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         // A slot that points beyond the entries is invalid, and counts as empty.

@@ -1,5 +1,5 @@
-//! The keys under which the key index stores a commit-log record: its unique key and each of its `KEYS`, hashed
-//! together with the topic.
+//! The entries of the key index, which finds messages by key. A commit log record is indexed under its
+//! producer-assigned message id (`UNIQ_KEY`), and under each application key in its `KEYS` property.
 
 use minimq_protocol::hash::index_key_hash;
 
@@ -9,6 +9,7 @@ use crate::dispatch_record::DispatchRecord;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
     pub(super) position: KeyPosition,
+    /// The hash of the topic and the key's text.
     pub(super) hash: i32,
     /// Store time of the record, ms.
     pub(super) timestamp: i64,
@@ -18,24 +19,29 @@ pub(crate) struct Key {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyPosition {
     /// Offset of the record in the log.
-    pub(super) physical: i64,
-    /// Number of the key in its record, from 0.
-    pub(super) number: u32,
+    pub(super) log_offset: i64,
+    /// Which of the record's keys this is, counted from 0.
+    pub(super) index_in_record: u32,
 }
 
 impl Key {
-    /// Appends the keys of a record to `keys`, unless the record is not indexed (corrupt or rolled back).
+    /// Appends the keys of a record to `keys`. Corrupt records and rolled-back transactional messages are not indexed.
     pub(crate) fn collect(record: &DispatchRecord<'_>, keys: &mut Vec<Self>) {
         if !record.is_indexed() {
             return;
         }
-        keys.extend(record.index_keys().zip(0..).map(|(text, number)| Self {
-            position: KeyPosition {
-                physical: record.physical_offset.get(),
-                number,
-            },
-            hash: index_key_hash(record.topic, text),
-            timestamp: record.store_timestamp,
-        }));
+        keys.extend(
+            record
+                .index_keys()
+                .zip(0..)
+                .map(|(text, index_in_record)| Self {
+                    position: KeyPosition {
+                        log_offset: record.physical_offset.get(),
+                        index_in_record,
+                    },
+                    hash: index_key_hash(record.topic, text),
+                    timestamp: record.store_timestamp,
+                }),
+        );
     }
 }

@@ -1,16 +1,17 @@
-//! The index: hash files that find messages by key and time (`IndexFile` of RocketMQ 4.9.8), in the format of 4.9.8.
+//! The key index: on-disk hash tables that find messages in the commit log by key and time, in the format of RocketMQ
+//! 4.9.8 (`IndexFile`). Each file has an array of hash slots, and each slot points to a linked chain of entries.
 //!
-//! | module | what |
+//! | module | purpose |
 //! |---|---|
-//! | [`table`] | all files: adding records, queries |
-//! | `key` | the keys of a record |
-//! | `file` | one file: chains of entries |
-//! | `slots` | the slots of the file that is being written |
-//! | `layout` | the format |
+//! | [`table`] | `Index`, the set of all index files: adds records and answers queries |
+//! | `key` | extracts the keys under which a record is indexed |
+//! | `file` | reads and extends the hash chains of one file |
+//! | `slots` | caches the hash slots of the file that is being written |
+//! | `layout` | the byte layout of a file |
 //! | `check` | finds corruption in the files of an open store |
 //! | `walk` | reads all entries of a file, for tools |
 //!
-//! Not here: the thread that follows the log (`dispatch`), and reading the records that were found (`read`).
+//! `crate::dispatch` feeds new records to the index, and `crate::read` reads the records that a query has found.
 
 mod check;
 mod file;

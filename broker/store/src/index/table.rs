@@ -178,10 +178,10 @@ impl Index {
     fn recover_next_position(&self) -> Result<(), StoreError> {
         let mut next = KeyPosition::default();
         if let Some(last) = self.last() {
-            next.physical = last.header().end_physical;
+            next.log_offset = last.header().end_physical;
             for file in self.files.read().iter().rev() {
-                let in_file = file.count_trailing_entries_of(next.physical)?;
-                next.number += in_file;
+                let in_file = file.count_trailing_entries_of(next.log_offset)?;
+                next.index_in_record += in_file;
                 // Stop if this file also has entries of an earlier record, since older files then have no keys of the
                 // last record. (A file has `count - 1` entries, because entry 0 is unused.)
                 if in_file + 1 < file.header().next_entry {

@@ -149,8 +149,8 @@ fn sizes_found(sizes: (u32, u32), count: u32, keys_a_record: u32) -> Vec<Option<
     let index = empty(&config, folder.path());
     let key = |number: u32| Key {
         position: key::KeyPosition {
-            physical: i64::from(number / keys_a_record) * 500,
-            number: number % keys_a_record,
+            log_offset: i64::from(number / keys_a_record) * 500,
+            index_in_record: number % keys_a_record,
         },
         hash: index_key_hash("T", &format!("key{number}")),
         timestamp: 1_000,
@@ -167,10 +167,10 @@ fn a_slow_flush_does_not_undo_that_of_the_full_file() {
     let (disk, mut config) = (SimulatedDisk::new(), StoreConfig::new(Path::new("/s")));
     (config.max_hash_slot_num, config.max_index_num) = (4, 4);
     let open = || Index::new(&config, Arc::new(disk.clone()));
-    let key = |physical| Key {
+    let key = |log_offset| Key {
         position: key::KeyPosition {
-            physical,
-            number: 0,
+            log_offset,
+            index_in_record: 0,
         },
         hash: index_key_hash("T", "key"),
         timestamp: 1_000,

@@ -65,7 +65,7 @@ pub(super) fn open(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<LogStore, StoreError> {
     config.check()?;
-    let delay_levels = DelayLevels::of_setting(&config.message_delay_level)?;
+    let delay_levels = DelayLevels::parse_setting(&config.message_delay_level)?;
     refuse_unfinished_restore(&*disk, &config.store_path_root_dir)?;
     let lock = lock(&*disk, &config.store_path_root_dir)?;
     let recovered = recover(config, &disk, &delay_levels, derived, progress)?;
@@ -157,7 +157,7 @@ fn recover(
         files: Arc::clone(&files),
         checkpoint,
         clean,
-        tail: TailRule::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
+        tail: TailRule::for_last_run(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
         known_damage: corrupt_ranges.parts(),
         max_end: truncate_at.map_or(i64::MAX, PhysicalOffset::get),

@@ -16,7 +16,7 @@ use minimq_protocol::message::VerifyBody;
 use super::LogStore;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::LogScanner;
-use crate::damage::SECTOR;
+use crate::damage::SECTOR_SIZE;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 use crate::offset::PhysicalOffset;
@@ -184,7 +184,7 @@ fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> st
         let bytes = log.peek(at, len).map_err(std::io::Error::other)?;
         if bytes.is_empty() {
             // A file of the log is missing, so the copy keeps its zeros here.
-            at += SECTOR as i64 - at % SECTOR as i64;
+            at += SECTOR_SIZE as i64 - at % SECTOR_SIZE as i64;
             continue;
         }
         file.write_all_at(bytes, at.abs_diff(range.start))?;

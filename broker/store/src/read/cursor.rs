@@ -11,12 +11,12 @@ use crate::error::StoreError;
 /// Kept small, because a topic may have thousands of queues, each with a cursor.
 const ENTRIES_PER_READ: i64 = 128;
 
-/// A position in a queue. Its methods wait for the disk.
+/// A position in a consume queue. Methods that read entries block on disk I/O.
 #[derive(Debug)]
 pub struct QueueCursor {
     queue: Arc<ConsumeQueue>,
     offset: i64,
-    /// The entries from `offset` on, as far as they are read.
+    /// Entries that were read ahead, starting with the entry at `offset`.
     buffered: VecDeque<QueueEntry>,
 }
 
@@ -31,12 +31,12 @@ impl QueueCursor {
         }
     }
 
-    /// Creates a cursor after the last message that starts below log offset `at`.
+    /// Creates a cursor after the last message that starts below `log_offset` in the commit log.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn at_log_offset(queue: Arc<ConsumeQueue>, at: i64) -> Result<Self, StoreError> {
-        let offset = queue.first_above(at)?;
+    pub fn at_log_offset(queue: Arc<ConsumeQueue>, log_offset: i64) -> Result<Self, StoreError> {
+        let offset = queue.queue_offset_at_log_offset(log_offset)?;
         Ok(Self::new(queue, offset))
     }
 
@@ -76,7 +76,8 @@ impl QueueCursor {
         &self.queue
     }
 
-    /// Corrects the entries on both sides of the position if the log disagrees with them.
+    /// Verifies the entry at the cursor and the entry before it against the commit log. `Reader::checked_entry` repairs
+    /// a wrong entry as a side effect, so its results are discarded.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].

@@ -1,6 +1,6 @@
-//! Reads one topic's scattered records from the commit log, for upload to the archive (tiered storage). No other reader
-//! needs the bytes between them, so reading whole blocks would be wasteful, and would evict the consumers' blocks from
-//! the cache.
+//! Reads one topic's scattered records from the commit log, for upload to the archive (tiered storage). Ordinary reads
+//! load whole blocks of the log into a cache. Here that would mostly load bytes that nobody needs and evict the blocks
+//! that consumers use, so only the records and small gaps between them are read.
 
 use bytes::Bytes;
 
@@ -24,17 +24,28 @@ impl Reader {
         &self,
         extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        // The bytes of the log that were read last.
         let mut span = Span::default();
         let mut records = Vec::with_capacity(extents.len());
-        for (index, &(at, len)) in extents.iter().enumerate() {
-            let at = at.get();
-            if at >= 0 && len <= BUFFER_LEN && !span.contains(at, len) {
-                // After a failure, the record is read alone: the disk may have lost only its neighbour.
-                let group = self.span_at(at, group_len(at, &extents[index..]), Blocking::Allowed);
-                span = group.unwrap_or_default();
+        for (index, &(log_offset, len)) in extents.iter().enumerate() {
+            let log_offset = log_offset.get();
+            if log_offset >= 0 && len <= BUFFER_LEN && !span.contains(log_offset, len) {
+                // The record is not buffered yet, so read it together with its close successors. An error is ignored,
+                // because it may concern only a successor: the span is then empty, and the record is read alone below.
+                let batch = self.span_at(
+                    log_offset,
+                    batch_read_len(log_offset, &extents[index..]),
+                    Blocking::Allowed,
+                );
+                span = batch.unwrap_or_default();
             }
-            let record =
-                self.record_of_entry(&mut span, (at, len), std::iter::empty(), Blocking::Allowed);
+            // Takes the record from the span if it is there, or else reads it. The empty iterator means no read-ahead.
+            let record = self.record_of_entry(
+                &mut span,
+                (log_offset, len),
+                std::iter::empty(),
+                Blocking::Allowed,
+            );
             records.push(record.map_err(ReadError::into_store_error)?);
         }
         Ok(records)
@@ -42,10 +53,10 @@ impl Reader {
 }
 
 /// How many bytes to read from `start` to cover the leading records that are close together and fit into one buffer.
-fn group_len(start: i64, extents: &[(PhysicalOffset, usize)]) -> usize {
+fn batch_read_len(start: i64, extents: &[(PhysicalOffset, usize)]) -> usize {
     let mut total = 0;
-    for &(at, len) in extents {
-        let distance = at.get().saturating_sub(start);
+    for &(log_offset, len) in extents {
+        let distance = log_offset.get().saturating_sub(start);
         let is_close = (total as i64..=total as i64 + MAX_GAP_BYTES).contains(&distance);
         let end = (distance as usize).saturating_add(len);
         if !is_close || end > BUFFER_LEN {

@@ -1,14 +1,15 @@
 //! The file `abort`, which exists while the store is open. A clean shutdown removes it. If recovery finds the file, its
 //! content shows what kind of crash happened, and so which writes to the commit log may be lost.
 //!
-//! Its one line has `flushDiskType` and the machine's boot id, separated by a tab. RocketMQ and earlier releases ignore the content.
+//! The file records `flushDiskType` and the machine's boot id, separated by a tab and protected by a checksum. RocketMQ
+//! and earlier releases of mini-MQ check only whether the file exists.
 
 use crate::config::{FlushDiskType, StoreConfig};
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::small_file::{ChecksumStatus, read_text, split_checksum, with_checksum};
 
-const FILE: &str = "abort";
+const ABORT_FILE: &str = "abort";
 const SYNC_FLUSH: &str = "SYNC_FLUSH";
 
 /// How the last run has ended.
@@ -31,11 +32,12 @@ pub(crate) struct LastRun {
 
 impl LastRun {
     pub(crate) fn read(disk: &dyn Disk, config: &StoreConfig) -> Self {
+        // If the file does not give the last run's flush mode, assume the one that is configured now.
         let with_configured_flush = |stop| Self {
             stop,
             had_sync_flush: config.flush_disk_type == FlushDiskType::SyncFlush,
         };
-        match read_text(disk, &config.store_path_root_dir.join(FILE)) {
+        match read_text(disk, &config.store_path_root_dir.join(ABORT_FILE)) {
             Ok(None) => with_configured_flush(StopKind::Clean),
             Ok(Some(text)) => Self::parse(&text, &disk.boot_id())
                 .unwrap_or(with_configured_flush(StopKind::Crash)),
@@ -64,7 +66,7 @@ impl LastRun {
 /// Creates the file `abort` for this run.
 pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), StoreError> {
     let root = &config.store_path_root_dir;
-    let path = root.join(FILE);
+    let path = root.join(ABORT_FILE);
     let file = disk
         .create(&path)
         .map_err(|error| StoreError::io(&path, "create", error))?;

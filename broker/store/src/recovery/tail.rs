@@ -1,9 +1,9 @@
 //! The rule by which recovery distinguishes a *torn tail*, the end of the commit log that a crash has left incomplete,
 //! from a *hole*, which is corruption of data that was stored.
 //!
-//! The log is truncated where its torn tail begins, even if intact records follow. Keeping them would do harm: they may
-//! mark a delayed message or a transaction as done although its delivered copy was never written, and a slave would not
-//! notice the gap.
+//! Unflushed pages reach the disk in any order, so a torn tail can contain intact records. The log is still truncated
+//! where the torn tail begins. Keeping those records would do harm: one may mark a delayed message or a transaction as
+//! delivered, although the record that delivers it was lost. A slave would not notice the gap either.
 
 use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
@@ -12,12 +12,14 @@ use crate::epochs::EpochsContent;
 /// Which corruption the last crash can have caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TornWrites {
-    /// Only the last write can be torn. So corruption that an intact record follows is a hole.
+    /// Only the last write can be torn. Corruption followed by an intact record is therefore a hole.
     LastWrite,
-    /// Any corruption from this offset on: only some of the unflushed pages reached the disk.
+    /// Any corruption from this log offset on starts the torn tail, because only some unflushed pages may have reached
+    /// the disk.
     AnyFrom(i64),
-    /// As `AnyFrom`, but only corruption that includes a sector of zeros, because these records may have been flushed
-    /// and acknowledged after all. Truncating intact records then raises a health alarm.
+    /// From this log offset on, corruption starts the torn tail only if it includes a sector of zeros, the sign of a
+    /// page that was never written. This is stricter than `AnyFrom`, because these records may have been flushed and
+    /// acknowledged. If the truncation removes intact records, a health alarm is raised.
     ZerosFrom(i64),
 }
 
@@ -35,34 +37,41 @@ impl TailRule {
         torn: TornWrites::LastWrite,
     };
 
-    /// The rule for the way in which the last run ended. `queues_end` is the end of the last record with a queue entry;
-    /// it helps because the checkpoint lags by about a second. `epochs` is `None` for a store that is not replicated.
-    pub(crate) fn after(
+    /// Chooses the rule from the way in which the broker's last run ended.
+    ///
+    /// `queues_end` is the log offset after the last record that has a consume queue entry. It can be more recent than
+    /// the checkpoint, which lags by about a second. `epochs` is the saved replication state, or `None` for a
+    /// standalone store.
+    pub(crate) fn for_last_run(
         run: LastRun,
         checkpoint: &CheckpointContent,
         queues_end: i64,
         epochs: Option<&EpochsContent>,
     ) -> Self {
-        let tail = |safe_offset, torn| Self { safe_offset, torn };
+        let rule = |safe_offset, torn| Self { safe_offset, torn };
         let Some(flushed) = checkpoint.flushed_offset else {
             return Self::UNKNOWN;
         };
-        let queued = flushed.max(queues_end);
+        let dispatched = flushed.max(queues_end);
         // `None`: standalone. `Some(false)`: a replica that may have lost unflushed pages. `Some(true)`: one that has
         // not.
         let is_intact_replica = epochs.map(|epochs| epochs.intact);
         match (run.stop, is_intact_replica) {
-            (StopKind::Clean, _) => tail(flushed, TornWrites::LastWrite),
-            // Only flushed records get queue entries.
-            _ if run.had_sync_flush => tail(queued, TornWrites::ZerosFrom(queued)),
+            (StopKind::Clean, _) => rule(flushed, TornWrites::LastWrite),
+            // With synchronous flush, a record gets its queue entry only after it is flushed, so all dispatched records
+            // are safe.
+            _ if run.had_sync_flush => rule(dispatched, TornWrites::ZerosFrom(dispatched)),
+            // Unflushed pages may be lost, so only flushed records are safe.
             (StopKind::PowerCut, _) | (_, Some(false)) => {
-                tail(flushed, TornWrites::AnyFrom(flushed))
+                rule(flushed, TornWrites::AnyFrom(flushed))
             }
-            (_, Some(true)) => tail(queued, TornWrites::LastWrite),
-            // A volume can lose its unflushed pages without a reboot, and a standalone broker has no replica to repair
-            // such holes from.
-            (StopKind::Kill, None) => tail(queued, TornWrites::ZerosFrom(flushed)),
-            (StopKind::Crash, None) => tail(flushed, TornWrites::ZerosFrom(flushed)),
+            // A replica that has kept its unflushed pages.
+            (_, Some(true)) => rule(dispatched, TornWrites::LastWrite),
+            // A standalone broker, after only its process died (`Kill`) or after a crash of unknown kind (`Crash`). A
+            // volume can lose unflushed pages even without a reboot, and there is no replica to repair a hole from. So
+            // zeros after the flushed offset count as a torn tail.
+            (StopKind::Kill, None) => rule(dispatched, TornWrites::ZerosFrom(flushed)),
+            (StopKind::Crash, None) => rule(flushed, TornWrites::ZerosFrom(flushed)),
         }
     }
 }

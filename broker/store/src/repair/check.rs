@@ -15,7 +15,7 @@ use crate::commit_log::resync::RecordSearch;
 use crate::commit_log::scanner::LONGEST_RECORD;
 use crate::damage::list::{DamageState, DamagedPart};
 use crate::error::StoreError;
-use crate::log_check::{check_records, for_reading};
+use crate::log_check::{check_records, read_handles};
 use crate::patch::Patch;
 use crate::store::Store;
 
@@ -106,7 +106,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     // A `Waiting` part was found while the store was open, so its queue entries exist. Verify the copy on disk,
     // bypassing the page cache, and remove the range from the list.
     if part.state == DamageState::Waiting {
-        let mut search = RecordSearch::new(&for_reading(&files, ReadFrom::Disk));
+        let mut search = RecordSearch::new(&read_handles(&files, ReadFrom::Disk));
         if search.find_chain_break(log_range.clone())?.is_some() {
             let reason = format!(
                 "a copy was written at offset {}, but cannot be read back: check the disk",

@@ -6,8 +6,9 @@ use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// A recovered end of the log after which another member may hold acknowledged records. Corruption of the last records
-/// can look like an incomplete write, or leave no trace at all.
+/// The end of the log as recovery found it, when acknowledged records may be missing after it. Recovery cannot be sure,
+/// because corruption of the last records can look like an incomplete write, or leave no trace at all. Another member
+/// may still have those records.
 #[derive(Clone, Copy, Debug)]
 pub struct DoubtfulEnd {
     /// The log offset of the recovered end.
@@ -27,23 +28,27 @@ impl DoubtfulEnd {
         let at = report.end.get();
         // The epoch that contains the first byte after the end; 0 if there is none.
         let epoch = epochs.last_epoch(report.end.plus(1));
-        let damage = log_store.damage();
-        let lacks_messages = !epochs.intact || damage.lost_end().is_some();
-        // `report.cut` is set if recovery has truncated data, and `epochs.cut` if replication requested a truncation.
+        let corruption = log_store.damage();
+        // Either a crash may have dropped unflushed pages (`!intact`), or the loss of the log's end is already
+        // recorded.
+        let is_known_incomplete = !epochs.intact || corruption.lost_end().is_some();
         let may_have_lost_records = match &report.cut {
-            // A truncation that replication has requested is not a sign of an incomplete write.
+            // Recovery has truncated the log. That may be a loss, unless replication requested the truncation
+            // (`epochs.cut`).
             Some(_) => epochs.cut.is_none(),
-            // A slave gets the rest from its master anyway.
+            // Nothing was truncated, but an unclean shutdown may have lost records without a trace. That matters only
+            // on a master: a slave fetches missing records from its master anyway.
             None => role == StoreRole::Master && !report.clean,
         };
-        (may_have_lost_records && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
+        (may_have_lost_records && epoch > 0 && !is_known_incomplete).then_some(Self { at, epoch })
     }
 }
 
-/// Undoes the epoch that a master's start has begun, if nothing was appended in it. The store must be closed next.
+/// A master starts a new epoch at startup. This removes that epoch if nothing was appended in it. The caller must then
+/// close the store.
 ///
-/// Records that are put back at the end of the log would otherwise fall into that epoch. A slave would then take its own copies of
-/// them for messages that the master has lost, and remove them.
+/// Otherwise, records that a repair restores at the end of the log would belong to the new epoch, while a slave has the
+/// same records in the old epoch. The slave would conclude that the logs diverge, and truncate its copies.
 ///
 /// # Errors
 /// When the file `epochs` cannot be written.

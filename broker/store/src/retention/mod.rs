@@ -5,8 +5,8 @@
 //! | [`watermark`] | decides what to do at which disk usage; no I/O |
 //! | [`cleaner`] | the thread that deletes log files, queue files and index files |
 //!
-//! Not here: deletion of topics (`ConsumeQueues::delete_topics`). If a disk has no space left at all, the log notices
-//! it when it creates its next file.
+//! Related code elsewhere: `ConsumeQueues::delete_topics` deletes topics, and the commit log itself detects a
+//! completely full disk when it creates its next file.
 
 pub mod cleaner;
 pub mod watermark;

@@ -121,7 +121,7 @@ impl StoreReader {
                 .first()
                 .and_then(|first| checkpoint.lost_prefix(first.base)),
             layout,
-            delay_levels: DelayLevels::of_setting(&options.message_delay_level)?,
+            delay_levels: DelayLevels::parse_setting(&options.message_delay_level)?,
             checkpoint: checkpoint.content,
             // The `abort` file exists while a broker runs, so it indicates a crash only if the store is not in use.
             clean: in_use || !root.join("abort").exists(),

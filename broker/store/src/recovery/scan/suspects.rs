@@ -19,7 +19,7 @@ use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;
 use crate::commit_log::scanner::{LONGEST_RECORD, corruption_reason, read_i32};
-use crate::damage::{DamagedRange, SECTOR};
+use crate::damage::{DamagedRange, SECTOR_SIZE};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
@@ -93,7 +93,7 @@ impl Pass<'_, '_> {
         let base = at - at % file_size;
         let to = suspect.range.to.get().max(at + MIN_RECORD_LEN as i64);
         while at < to.min(base + file_size) {
-            let len = SECTOR - (at - base) as usize % SECTOR;
+            let len = SECTOR_SIZE - (at - base) as usize % SECTOR_SIZE;
             // The record may start less than four bytes before a sector's end. That piece holds only the high bytes of
             // the size field, which may well be zero in a valid record, so it proves no lost write.
             let is_in_valid_size_field = len < size_of::<i32>() && !suspect.bytes.is_empty();
