@@ -1,6 +1,9 @@
-//! Decides what a check round does with one half message: the stored message of a transaction that is still open. A
-//! round scans the queue of half messages in order, and asks their producers for the outcomes. The "immunity time" is
-//! the age below which a message is not checked.
+//! Decides what a transaction check round does with one half message: the stored message of a transaction that is still
+//! open.
+//!
+//! A round scans the queue of half messages in order, and *checks* each by asking its producer for the outcome. The
+//! queue is append-only, so a message that a later round must see again is *requeued*: copied to the end of the queue.
+//! The *immunity time* is the age below which a message is not checked.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
@@ -9,10 +12,9 @@ use super::half;
 
 /// Settings and time of a round.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct RoundRules {
     /// When the round started.
     pub(super) start_ms: i64,
-    /// Now.
     pub(super) now_ms: i64,
     /// The default immunity time.
     pub(super) immunity_ms: i64,
@@ -22,14 +24,17 @@ pub(super) struct Rules {
     pub(super) max_age_ms: i64,
 }
 
-/// The age and the checks of a half message.
+/// The facts about a half message on which the decision depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Half {
+pub(super) struct HalfMessageInfo {
+    /// When the transaction started.
     pub(super) born_ms: i64,
+    /// When this copy of the message was stored.
     pub(super) stored_ms: i64,
-    pub(super) checks: i64,
-    /// The message's own immunity time, from `CHECK_IMMUNITY_TIME_IN_SECONDS`.
-    pub(super) own_immunity_ms: Option<i64>,
+    pub(super) check_count: i64,
+    /// The immunity time from the message property `CHECK_IMMUNITY_TIME_IN_SECONDS`, if present. A value of -1, or an
+    /// invalid one, stands for the default time.
+    pub(super) custom_immunity_ms: Option<i64>,
 }
 
 /// What the round does with a half message.
@@ -37,18 +42,18 @@ pub(super) struct Half {
 pub(super) enum Decision {
     /// Discard it, because it is too old or its producer was asked too often.
     Discard,
-    /// Store it again at the end of the queue and ask its producer.
-    Ask,
-    /// Store it again at the end of the queue: its own immunity time is not over.
-    Wait,
+    /// Requeue the message, and ask its producer.
+    AskProducer,
+    /// Requeue the message without asking, because it is not due for a check yet.
+    Requeue,
     /// This message and all later ones are too young, so the round ends.
-    End,
+    EndRound,
 }
 
-impl Half {
+impl HalfMessageInfo {
     pub(super) fn of(message: &MessageView, default_immunity_ms: i64) -> Self {
         let properties = message.properties();
-        let own_immunity_ms = properties
+        let custom_immunity_ms = properties
             .get(property::CHECK_IMMUNITY_TIME_IN_SECONDS)
             .map(|text| match text.trim().parse::<i64>() {
                 Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000),
@@ -57,30 +62,30 @@ impl Half {
         Self {
             born_ms: message.born_timestamp(),
             stored_ms: message.store_timestamp(),
-            checks: half::numeric_property(properties, property::TRANSACTION_CHECK_TIMES)
+            check_count: half::numeric_property(properties, property::TRANSACTION_CHECK_TIMES)
                 .unwrap_or(0),
-            own_immunity_ms,
+            custom_immunity_ms,
         }
     }
 
-    pub(super) fn decide(&self, rules: &Rules) -> Decision {
+    pub(super) fn decide(&self, rules: &RoundRules) -> Decision {
         let age_ms = rules.now_ms - self.born_ms;
-        if self.checks >= rules.max_checks || age_ms > rules.max_age_ms {
+        if self.check_count >= rules.max_checks || age_ms > rules.max_age_ms {
             return Decision::Discard;
         }
-        // The scan has reached the messages stored during this round, which include its own copies.
+        // The scan has reached the messages stored since this round started, including those that it requeued.
         if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
-            return Decision::End;
+            return Decision::EndRound;
         }
         // A negative age means that the message was stored under a clock that was ahead. Requeue it: its copy ages by
         // this broker's clock, and does not block later messages.
         if age_ms < 0 {
-            return Decision::Wait;
+            return Decision::Requeue;
         }
-        match self.own_immunity_ms {
-            Some(immunity_ms) if age_ms < immunity_ms => Decision::Wait,
-            None if age_ms < rules.immunity_ms => Decision::End,
-            _ => Decision::Ask,
+        match self.custom_immunity_ms {
+            Some(immunity_ms) if age_ms < immunity_ms => Decision::Requeue,
+            None if age_ms < rules.immunity_ms => Decision::EndRound,
+            _ => Decision::AskProducer,
         }
     }
 }
@@ -89,7 +94,7 @@ impl Half {
 mod tests {
     use super::*;
 
-    const RULES: Rules = Rules {
+    const RULES: RoundRules = RoundRules {
         start_ms: 100_000,
         now_ms: 100_000,
         immunity_ms: 6_000,
@@ -97,62 +102,62 @@ mod tests {
         max_age_ms: 1_000_000,
     };
 
-    fn aged(age_ms: i64) -> Half {
-        Half {
+    fn aged(age_ms: i64) -> HalfMessageInfo {
+        HalfMessageInfo {
             born_ms: RULES.now_ms - age_ms,
             stored_ms: RULES.start_ms - 1,
-            checks: 0,
-            own_immunity_ms: None,
+            check_count: 0,
+            custom_immunity_ms: None,
         }
     }
 
     #[test]
     fn a_round_ends_at_a_young_message_and_checks_an_old_one() {
-        assert_eq!(aged(5_999).decide(&RULES), Decision::End);
-        assert_eq!(aged(6_000).decide(&RULES), Decision::Ask);
-        let fresh = Half {
+        assert_eq!(aged(5_999).decide(&RULES), Decision::EndRound);
+        assert_eq!(aged(6_000).decide(&RULES), Decision::AskProducer);
+        let fresh = HalfMessageInfo {
             stored_ms: RULES.start_ms,
             ..aged(60_000)
         };
-        assert_eq!(fresh.decide(&RULES), Decision::End);
+        assert_eq!(fresh.decide(&RULES), Decision::EndRound);
     }
 
     #[test]
     fn the_immunity_time_of_a_message_replaces_that_of_the_broker() {
-        let own = |ms| Half {
-            own_immunity_ms: Some(ms),
+        let own = |ms| HalfMessageInfo {
+            custom_immunity_ms: Some(ms),
             ..aged(30_000)
         };
-        assert_eq!(own(60_000).decide(&RULES), Decision::Wait);
-        assert_eq!(own(30_000).decide(&RULES), Decision::Ask);
-        let young = Half {
-            own_immunity_ms: Some(1_000),
+        assert_eq!(own(60_000).decide(&RULES), Decision::Requeue);
+        assert_eq!(own(30_000).decide(&RULES), Decision::AskProducer);
+        let young = HalfMessageInfo {
+            custom_immunity_ms: Some(1_000),
             ..aged(2_000)
         };
         assert_eq!(
             young.decide(&RULES),
-            Decision::Ask,
+            Decision::AskProducer,
             "shorter than the others' too"
         );
     }
 
     #[test]
     fn a_message_that_was_checked_too_often_or_is_too_old_is_discarded() {
-        let asked = |checks| Half {
-            checks,
+        let asked = |check_count| HalfMessageInfo {
+            check_count,
             ..aged(60_000)
         };
-        assert_eq!(asked(14).decide(&RULES), Decision::Ask);
+        assert_eq!(asked(14).decide(&RULES), Decision::AskProducer);
         assert_eq!(asked(15).decide(&RULES), Decision::Discard);
         assert_eq!(aged(1_000_001).decide(&RULES), Decision::Discard);
     }
 
     #[test]
     fn a_message_stored_in_the_future_waits_and_ends_no_round() {
-        let future = Half {
+        let future = HalfMessageInfo {
             stored_ms: RULES.now_ms + 1,
             ..aged(-1)
         };
-        assert_eq!(future.decide(&RULES), Decision::Wait);
+        assert_eq!(future.decide(&RULES), Decision::Requeue);
     }
 }

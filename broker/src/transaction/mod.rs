@@ -3,10 +3,14 @@
 //! stores the message again under its own topic. After a commit or rollback, an *op message* marks the half message as
 //! done.
 //!
-//! The broker periodically checks half messages without an op message, by copying them and asking their producers
-//! (`round`). After too many checks they are moved to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can bring
-//! them back (`resume`). The metadata journal records which transactions have ended, so each ends only once, whichever
-//! copy the producer answers for.
+//! The broker periodically *checks* each half message without an op message: it appends a new copy of the half message
+//! and asks a producer for the outcome (`round`). After too many checks the message moves to
+//! `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can bring it back (`resume`). A transaction can thus have
+//! several copies, and the producer may answer for any of them. So that it ends only once, the broker records ended
+//! transactions in the *journal*, its metadata records in the commit log.
+//!
+//! Helpers: `decide` chooses what a check round does with one half message, `asker` picks the producer to ask,
+//! `unasked` tracks groups without a reachable producer, and `half` handles the records of half and op messages.
 
 mod asker;
 mod decide;
@@ -41,6 +45,7 @@ pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 /// Ends and checks transactions.
 pub(crate) struct Transactions {
     pub(crate) config: Arc<Config<BrokerConfig>>,
+    /// This broker's names and addresses.
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Clock,
     pub(crate) started_ms: i64,
@@ -50,6 +55,7 @@ pub(crate) struct Transactions {
     pub(crate) delay_levels: DelayLevels,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
+    /// The service that holds messages which await later delivery.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
@@ -58,8 +64,8 @@ pub(crate) struct Transactions {
     pub(crate) stopping: CancellationToken,
 }
 
-/// Finds transactions that carry the same message, because a producer retried its send. Called while the journal's
-/// writer is held, so commits are serialised.
+/// Finds transactions that carry the same message, because a producer retried its send. Callers hold the journal's
+/// write lock, so no two commits run concurrently.
 pub(crate) trait CommitDedup: Send + Sync {
     /// The duplicates of `half`. `None` if the message is not deduplicated in `topic`.
     fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions>;
@@ -71,9 +77,9 @@ pub(crate) trait CommitDedup: Send + Sync {
 /// The other transactions with the same message as the transaction being committed.
 #[derive(Default)]
 pub(crate) struct DuplicateTransactions {
-    /// One of them has stored the message.
+    /// Whether one of the duplicates has already committed, and so stored the message.
     pub(crate) has_committed: bool,
-    /// Their half messages. Some may have ended.
+    /// The half messages of the duplicates, including any that have already ended.
     pub(crate) halves: Vec<MessageView>,
 }
 
@@ -82,7 +88,8 @@ pub(crate) trait Producers: Send + Sync {
     /// Whether a producer that may be asked about this half message is connected.
     fn can_be_asked(&self, half: &MessageView) -> bool;
 
-    /// Asks one producer of the message's group about the copy of a half message that was just stored, with these properties. If no
-    /// producer can be reached, the next round asks again.
+    /// Asks one producer of the message's group for the transaction's outcome. `copy` and `properties` are the position
+    /// and the properties of the copy of `half` that was appended for this check. If no producer can be reached, the
+    /// next check round asks again.
     fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult);
 }

@@ -1,6 +1,8 @@
-//! Resumes a transaction that the broker abandoned as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8). Its half
-//! (uncommitted) message is appended to the half topic again with a check count of 0, so that the producer is asked
-//! again.
+//! Resumes a transaction that the broker abandoned as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//!
+//! The half (uncommitted) message of a transaction waits in `TRANS_HALF_TOPIC`, while the broker periodically asks the
+//! producer for the outcome (a *check*). After too many checks, the message is discarded to
+//! `TRANS_CHECK_MAX_TIME_TOPIC`. Resuming copies it back with a check count of 0, so that the producer is asked again.
 
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
@@ -15,7 +17,8 @@ use crate::log::{DiskAllowance, PendingChange};
 use super::{Transactions, half};
 
 impl Transactions {
-    /// Resumes the checks of the message with this offset id: the message id that contains its log offset.
+    /// Resumes the checks of a half message. `id` is its offset id: the message id that contains its commit log offset.
+    /// The caller can wait on the result until the copy is durable.
     pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
         let durability = self.log.capture_durability();
 
@@ -24,31 +27,41 @@ impl Transactions {
                 "Exception was thrown when putting message back to RMQ_SYS_TRANS_HALF_TOPIC. {why}"
             ))
         };
-        let text = id.ok_or_else(|| failed("msgId is missing".into()))?;
-        let id: OffsetId = text.parse().map_err(|error| failed(format!("{error}")))?;
+        let id_text = id.ok_or_else(|| failed("msgId is missing".into()))?;
+        let id: OffsetId = id_text
+            .parse()
+            .map_err(|error| failed(format!("{error}")))?;
         let message = message_at(&self.store, id.physical_offset)
             .map_err(|error| failed(error.to_string()))?
-            .ok_or_else(|| failed(format!("there is no message {text}")))?;
+            .ok_or_else(|| failed(format!("there is no message {id_text}")))?;
         if ![name::TRANS_CHECK_MAX_TIME_TOPIC, name::TRANS_HALF_TOPIC].contains(&message.topic()) {
             return Err(failed(format!(
-                "message {text} lies in {}: it is not a discarded half message",
+                "message {id_text} lies in {}: it is not a discarded half message",
                 message.topic()
             )));
         }
         let reset_checks = [(property::TRANSACTION_CHECK_TIMES, "0")];
         let properties = with_properties(message.properties(), &reset_checks);
-        let text = properties.as_str().as_bytes();
-        // A message that RocketMQ or an earlier release discarded has no link to its transaction, so its copy starts a
-        // new transaction.
-        let is_known = message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
+        let encoded_properties = properties.as_str().as_bytes();
+        // A transaction is identified by the queue offset of its first half message. The broker's copies link to it
+        // through an `Origin`, encoded in `prepared_transaction_offset`. A message discarded by RocketMQ or an earlier
+        // mini-MQ release lacks that link, so its copy gets none (0) and starts a new transaction.
+        let is_transaction_known =
+            message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
         let copy = AppendMessage {
-            prepared_transaction_offset: if is_known {
+            prepared_transaction_offset: if is_transaction_known {
                 Origin::ContinuesTransaction(first_half_offset(&message)).encode()
             } else {
                 0
             },
-            ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
+            ..copy_of(
+                &message,
+                name::TRANS_HALF_TOPIC,
+                half::QUEUE,
+                encoded_properties,
+            )
         };
+        // The disk usage limit applies to the copy as it does to a producer's send.
         let stored = self.append_half_copy(DiskAllowance::AsForSends, &message, copy);
         let stored = stored.map_err(|refusal| Refusal {
             kind: refusal.kind,

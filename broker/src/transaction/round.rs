@@ -40,7 +40,7 @@ use crate::log::{DiskAllowance, Durability};
 use crate::statistics::Ending;
 use crate::waiting::{Work, copy_fits, max_transaction_ms};
 
-use super::decide::{Decision, Half, Rules};
+use super::decide::{Decision, HalfMessageInfo, RoundRules};
 use super::half::{BATCH, QUEUE};
 use super::unasked::UnreachableGroups;
 use super::{Transactions, half};
@@ -307,7 +307,7 @@ impl Round {
             .ages()
             .ok()
             .map(|ages| ages.now_ms);
-        let rules = Rules {
+        let rules = RoundRules {
             start_ms: self.start_ms,
             now_ms: trusted_ms.unwrap_or_else(|| self.transactions.clock.now_ms()),
             immunity_ms: broker_config.transaction_time_out,
@@ -317,15 +317,15 @@ impl Round {
                 None => i64::MAX,
             },
         };
-        let half = Half {
+        let half = HalfMessageInfo {
             born_ms: half::started_ms(message),
-            ..Half::of(message, rules.immunity_ms)
+            ..HalfMessageInfo::of(message, rules.immunity_ms)
         };
         let decision = match self.moves_below {
-            Some(_) => Decision::Wait,
+            Some(_) => Decision::Requeue,
             None => half.decide(&rules),
         };
-        if matches!(decision, Decision::Ask | Decision::Discard) {
+        if matches!(decision, Decision::AskProducer | Decision::Discard) {
             // The message may have been ended during the round.
             self.read_ops();
             if self.has_ended(message) {
@@ -340,17 +340,17 @@ impl Round {
                 .recreate_topic_lost_in_failover(message, topic, queue_id);
         }
         match decision {
-            Decision::End => ScanControl::Stop,
+            Decision::EndRound => ScanControl::Stop,
             Decision::Discard => self.discard(message, &half),
-            Decision::Wait => self.requeue(message),
-            Decision::Ask if self.transactions.producers.can_be_asked(message) => {
-                self.requeue_for_check(message, half.checks + 1)
+            Decision::Requeue => self.requeue(message),
+            Decision::AskProducer if self.transactions.producers.can_be_asked(message) => {
+                self.requeue_for_check(message, half.check_count + 1)
             }
-            Decision::Ask => {
+            Decision::AskProducer => {
                 // No producer is reachable. This uses up a check only after `transactionWaitForProducerMillis`.
                 let is_overdue = trusted_ms.is_some()
                     && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
-                self.requeue_without_producer(message, half.checks + i64::from(is_overdue))
+                self.requeue_without_producer(message, half.check_count + i64::from(is_overdue))
             }
         }
     }
@@ -421,7 +421,7 @@ impl Round {
     }
 
     /// Gives up on a transaction: moves its message to a system topic, from which an operator can resume it.
-    fn discard(&mut self, message: &MessageView, half: &Half) -> ScanControl {
+    fn discard(&mut self, message: &MessageView, half: &HalfMessageInfo) -> ScanControl {
         let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
         let properties = message.properties();
         match self.append_copy(message, topic, &[]) {
@@ -432,7 +432,7 @@ impl Round {
                     topic = properties.get(property::REAL_TOPIC).unwrap_or_default(),
                     group = properties.get(property::PGROUP).unwrap_or_default(),
                     key = message.unique_key().unwrap_or_default(),
-                    checks = half.checks,
+                    checks = half.check_count,
                     "a transaction was never decided: put aside in {topic}"
                 );
                 ScanControl::Continue

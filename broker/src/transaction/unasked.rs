@@ -1,6 +1,8 @@
-//! Tracks the producer groups whose open transactions cannot be checked, because none of their producers is reachable.
-//! The counts are reported to operators. Each check round copies the half (uncommitted) messages of these transactions
-//! to the end of their queue.
+//! Counts, for operators, the open transactions whose outcome the broker cannot ask for, because no producer of their
+//! group is reachable.
+//!
+//! The broker periodically scans the queue of half (uncommitted) messages; one scan is a *round*. If a round cannot ask
+//! about a message, it copies the message to the end of the queue for a later round, and counts it here.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +19,7 @@ impl UnreachableGroups {
         self.0.iter().map(|(group, (count, _))| (&**group, *count))
     }
 
+    /// Counts one transaction of `group`, whose half message was copied to the queue offset `copy_offset`.
     pub(super) fn add(&mut self, group: &str, copy_offset: i64) {
         let group = format!("{group:.MAX_NAME_LEN$}");
         if self.0.len() < MAX_GROUPS || self.0.contains_key(&group) {
@@ -25,11 +28,13 @@ impl UnreachableGroups {
         }
     }
 
-    /// Replaces the counts with those that a round has `found` below the queue offset `reached`. An old entry is kept
-    /// if the round stopped before that group's newest copy.
-    pub(super) fn update(&mut self, found: Self, reached: i64) {
-        for (group, (count, copy_offset)) in std::mem::replace(self, found).0 {
-            if copy_offset >= reached && self.0.len() < MAX_GROUPS {
+    /// Replaces the counts with those of the latest round, which scanned the queue up to `scanned_to` (exclusive).
+    ///
+    /// A round that stopped before a group's newest copy may have missed that group. In that case the group keeps its
+    /// old entry, unless the round has a new one.
+    pub(super) fn update(&mut self, latest_round: Self, scanned_to: i64) {
+        for (group, (count, copy_offset)) in std::mem::replace(self, latest_round).0 {
+            if copy_offset >= scanned_to && self.0.len() < MAX_GROUPS {
                 self.0.entry(group).or_insert((count, copy_offset));
             }
         }
