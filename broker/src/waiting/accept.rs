@@ -1,4 +1,6 @@
-//! Validates the delivery time that a producer requests through a message's timer properties, when the message is sent.
+//! Validates, when a message is sent, the delivery time (*due time*) that its producer requests. The request is a
+//! message property (`TimerProperty`) that holds a delay or a point in time. Also computes how long a transaction may
+//! stay open, which depends on the maximum delay.
 
 use minimq_protocol::code::response;
 use minimq_protocol::properties::Properties;
@@ -10,15 +12,14 @@ use crate::config::BrokerConfig;
 /// Maximum bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_BYTES: usize = 40;
 
-fn illegal_timer(requested: TimerProperty<'_>, why: &str) -> Refusal {
-    let value =
-        String::from_utf8_lossy(&requested.value[..requested.value.len().min(MAX_QUOTED_BYTES)]);
-    let remark = format!("timer message illegal, {}={value} {why}", requested.name);
+fn illegal_timer(timer: TimerProperty<'_>, reason: &str) -> Refusal {
+    let value = String::from_utf8_lossy(&timer.value[..timer.value.len().min(MAX_QUOTED_BYTES)]);
+    let remark = format!("timer message illegal, {}={value} {reason}", timer.name);
     Refusal::new(response::MESSAGE_ILLEGAL, remark)
 }
 
-pub(crate) fn invalid_timer_value(requested: TimerProperty<'_>) -> Refusal {
-    illegal_timer(requested, "is no whole number, or too large for a time")
+pub(crate) fn invalid_timer_value(timer: TimerProperty<'_>) -> Refusal {
+    illegal_timer(timer, "is no whole number, or too large for a time")
 }
 
 /// A message's timer property and its due time, if that time is in the future.
@@ -26,12 +27,12 @@ fn future_timer<'p>(
     properties: Properties<'p>,
     now_ms: i64,
 ) -> Result<Option<(TimerProperty<'p>, i64)>, Refusal> {
-    let Some(requested) = TimerProperty::of(properties) else {
+    let Some(timer) = TimerProperty::of(properties) else {
         return Ok(None);
     };
-    let due = requested.due_ms(now_ms);
-    let due = due.ok_or_else(|| invalid_timer_value(requested))?;
-    Ok((due > now_ms).then_some((requested, due)))
+    let due_ms = timer.due_ms(now_ms);
+    let due_ms = due_ms.ok_or_else(|| invalid_timer_value(timer))?;
+    Ok((due_ms > now_ms).then_some((timer, due_ms)))
 }
 
 /// Returns a message's due time, or `None` for immediate delivery. Refuses a timer if timers are disabled or it is too
@@ -41,7 +42,7 @@ pub(crate) fn validated_due_ms(
     config: &BrokerConfig,
     now_ms: i64,
 ) -> Result<Option<i64>, Refusal> {
-    let Some((requested, due)) = future_timer(properties, now_ms)? else {
+    let Some((timer, due_ms)) = future_timer(properties, now_ms)? else {
         return Ok(None);
     };
     if !config.timers.enable {
@@ -50,26 +51,26 @@ pub(crate) fn validated_due_ms(
         ));
     }
     let max_delay_s = config.timers.max_delay_s;
-    if due.saturating_sub(now_ms) > max_delay_s.saturating_mul(1000) {
+    if due_ms.saturating_sub(now_ms) > max_delay_s.saturating_mul(1000) {
         return Err(illegal_timer(
-            requested,
+            timer,
             &format!("is more than {max_delay_s} s ahead (timerMaxDelaySec)"),
         ));
     }
-    Ok(Some(due))
+    Ok(Some(due_ms))
 }
 
-/// Refuses a message with a future due time in a context that cannot be delayed. `part_of` names that context in the
-/// error.
+/// Refuses a message that has a future due time. For kinds of send that cannot be delayed; `send_kind` names the kind
+/// in the error message.
 pub(crate) fn refuse_timer(
     properties: Properties<'_>,
     now_ms: i64,
-    part_of: &str,
+    send_kind: &str,
 ) -> Result<(), Refusal> {
     match future_timer(properties, now_ms)? {
-        Some((requested, _)) => Err(illegal_timer(
-            requested,
-            &format!("is not possible in {part_of}: send it as an ordinary message"),
+        Some((timer, _)) => Err(illegal_timer(
+            timer,
+            &format!("is not possible in {send_kind}: send it as an ordinary message"),
         )),
         None => Ok(()),
     }

@@ -1,5 +1,8 @@
 //! Delivers delayed messages. Each delay level is a fixed delay with its own internal queue, so its messages become due
-//! in queue order. A message that is not due is moved to the end of the commit log if its log file is to be deleted.
+//! in queue order. A due message is delivered by copying it to its real topic.
+//!
+//! A message that is not due is copied to the end of the commit log if retention wants to delete its log file. The copy
+//! leaves the level's queue and waits as a *timed message*, which is scheduled individually by its due time.
 
 use crate::base::Refusal;
 
@@ -9,8 +12,9 @@ use super::queue::WaitQueue;
 
 /// Maximum number of messages of one level that are copied in one call.
 const BATCH_SIZE: i64 = 32;
-/// A message that is due this much later than a new message of its level was stored under a clock that ran ahead. It is
-/// turned into a timed message, so that it does not block the queue.
+/// Normally no message is due later than now plus its level's delay. A message that exceeds that by more than this
+/// tolerance was stored while the clock ran ahead. It would block the messages behind it, so it becomes a timed
+/// message.
 const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 
 impl Waiting {
@@ -26,22 +30,25 @@ impl Waiting {
         if offsets.is_empty() {
             return Ok(None);
         }
-        let end = offsets.end.min(offsets.start + BATCH_SIZE);
-        let moves_below = self.moves_below();
+        let batch_end = offsets.end.min(offsets.start + BATCH_SIZE);
+        // Retention wants to delete the log below this offset. `None` (nothing to delete) compares below every `Some`.
+        let relocate_below = self.moves_below();
         let delay_ms = self.delay_levels.delay_ms(level).unwrap_or(0);
         let max_delay_ms = delay_ms.saturating_add(MAX_CLOCK_SKEW_MS);
-        let latest_ms = self.clock.now_ms().saturating_add(max_delay_ms);
-        for timer in queue.range(offsets.start..end)? {
-            let timer = timer?;
-            let target = if timer.due_ms <= now_ms {
+        let max_plausible_due_ms = self.clock.now_ms().saturating_add(max_delay_ms);
+        for message in queue.range(offsets.start..batch_end)? {
+            let message = message?;
+            let target = if message.due_ms <= now_ms {
                 CopyTarget::Topic
-            } else if Some(timer.log_offset) < moves_below || timer.due_ms > latest_ms {
+            } else if Some(message.log_offset) < relocate_below
+                || message.due_ms > max_plausible_due_ms
+            {
                 CopyTarget::EndOfLog
             } else {
-                return Ok(Some(timer.due_ms));
+                return Ok(Some(message.due_ms));
             };
-            self.copy_waiting(queue, &[timer], target)?;
+            self.copy_waiting(queue, &[message], target)?;
         }
-        Ok((end < offsets.end).then_some(i64::MIN))
+        Ok((batch_end < offsets.end).then_some(i64::MIN))
     }
 }
