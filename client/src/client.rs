@@ -179,13 +179,13 @@ impl ClientBuilder {
 
     /// How often routes are refreshed, in addition to refreshes after errors: every 30 s by default.
     pub fn route_refresh(mut self, period: Duration) -> Self {
-        self.settings.route_refresh = period;
+        self.settings.route_refresh_interval = period;
         self
     }
 
     /// How often heartbeats are sent: every 30 s by default. Brokers remove a client after 120 s without one.
     pub fn heartbeat(mut self, period: Duration) -> Self {
-        self.settings.heartbeat = period;
+        self.settings.heartbeat_interval = period;
         self
     }
 
@@ -266,8 +266,8 @@ impl ClientBuilder {
         for (setting, time) in [
             ("request_timeout", &mut self.settings.request_timeout),
             ("connect_timeout", &mut self.connect_timeout),
-            ("route_refresh", &mut self.settings.route_refresh),
-            ("heartbeat", &mut self.settings.heartbeat),
+            ("route_refresh", &mut self.settings.route_refresh_interval),
+            ("heartbeat", &mut self.settings.heartbeat_interval),
         ] {
             *time = time_limits::checked(setting, *time)?;
         }

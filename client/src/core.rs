@@ -150,7 +150,10 @@ impl Core {
     /// Starts the periodic tasks.
     pub(crate) fn start(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
-        self.spawn_until_stop(refresh_routes(weak.clone(), self.settings.route_refresh));
+        self.spawn_until_stop(refresh_routes(
+            weak.clone(),
+            self.settings.route_refresh_interval,
+        ));
         self.spawn_until_stop(send_heartbeats(weak.clone()));
         self.spawn_until_stop(poll_lost_masters(weak.clone()));
         if let Some(url) = self.settings.endpoint.clone() {

@@ -1,6 +1,8 @@
-//! Keeps [`Error::never_sent`] correct for a call that makes several requests. Applications use it to decide whether
-//! repeating the call is safe, so it must be false if any of the requests may have taken effect, even if the failed one
-//! was never sent.
+//! Tracks whether a client call that makes several requests may already have changed something on a server.
+//!
+//! Applications take [`Error::never_sent`] to mean that a failed call is safe to repeat. But the failed request may be
+//! unsent while another request of the same call has taken effect. The error is then wrapped, so that `never_sent` is
+//! false.
 
 use crate::error::{Error, Result};
 
@@ -14,7 +16,7 @@ pub(crate) enum SideEffects {
 
 impl SideEffects {
     /// Combines the results of several mutating requests.
-    pub(crate) fn of<T>(results: &[Result<T>]) -> Self {
+    pub(crate) fn from_results<T>(results: &[Result<T>]) -> Self {
         let mut effects = Self::None;
         results.iter().for_each(|result| effects.record(result));
         effects

@@ -1,4 +1,5 @@
-//! Name server discovery through an HTTP endpoint. Without the Cargo feature `http-lookup`, a stub returns an error.
+//! Name server discovery: `fetch_endpoint` downloads the name servers' addresses from a configured HTTP URL,
+//! the *endpoint*. Without the Cargo feature `http-lookup`, it is a stub that returns an error.
 
 #[cfg(feature = "http-lookup")]
 mod http;
@@ -6,10 +7,13 @@ mod http;
 #[cfg(feature = "http-lookup")]
 pub(crate) use http::fetch_endpoint;
 
-/// The setting's name in errors.
+/// How error messages refer to the client setting that holds the URL.
 pub(crate) const ENDPOINT: &str = "name server endpoint";
 
 #[cfg(not(feature = "http-lookup"))]
 pub(crate) async fn fetch_endpoint(_: &str, _: std::time::Duration) -> crate::Result<String> {
-    Err(crate::features::missing("http-lookup", ENDPOINT))
+    Err(crate::features::missing_feature_error(
+        "http-lookup",
+        ENDPOINT,
+    ))
 }

@@ -23,14 +23,15 @@ impl Features {
         "zstd",
     ]);
 
-    /// Refuses the setting `what` if the build lacks the feature.
-    pub(crate) fn require(self, feature: &str, what: &'static str) -> Result<()> {
+    /// Fails if the build lacks `feature`. `setting` names the client option that needs it, for the error message.
+    pub(crate) fn require(self, feature: &str, setting: &'static str) -> Result<()> {
         match self.0.contains(&feature) {
             true => Ok(()),
-            false => Err(missing(feature, what)),
+            false => Err(missing_feature_error(feature, setting)),
         }
     }
 
+    /// Fails if the build lacks the feature for this compression algorithm.
     pub(crate) fn require_compression(self, kind: CompressionType) -> Result<(), CompressionError> {
         match self.0.contains(&kind.feature()) {
             true => Ok(()),
@@ -39,9 +40,9 @@ impl Features {
     }
 }
 
-pub(crate) fn missing(feature: &str, what: &'static str) -> Error {
+pub(crate) fn missing_feature_error(feature: &str, setting: &'static str) -> Error {
     let reason = format!("build this program with the feature `{feature}` of minimq-client");
-    Error::invalid(what, reason)
+    Error::invalid(setting, reason)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
-//! [`Fingerprints`]: caches the fingerprint (identifier) that the name servers list for each broker address. The client
-//! compares it on connecting, to detect an address that leads to another cluster's broker.
+//! [`Fingerprints`]: caches the fingerprint (identifier) that the name servers list for each broker address. On
+//! connecting, the client compares it with the broker's own, to detect an address that leads to another cluster's
+//! broker.
+//!
+//! Also records which broker each filter server (a process that filters messages for one broker) belongs to.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +26,7 @@ impl Fingerprints {
         }
     }
 
-    /// Records a route's filter servers. `table` lists them by broker address.
+    /// Records the filter servers of a topic route. `table` maps a broker's address to those of its filter servers.
     pub(crate) fn record_filter_servers(&self, table: &BTreeMap<String, Vec<String>>) {
         for (broker, servers) in table {
             for server in servers {
@@ -41,7 +44,7 @@ impl Fingerprints {
         self.by_address.remove(addr);
     }
 
-    /// The broker of a filter server, if that broker has a fingerprint.
+    /// The address of a filter server's broker, if a fingerprint is known for that broker.
     pub(crate) fn broker_of(&self, filter_server: &str) -> Option<String> {
         let broker = self.broker_by_filter_server.get(filter_server)?.clone();
         self.by_address.contains_key(&broker).then_some(broker)

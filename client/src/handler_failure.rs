@@ -1,23 +1,24 @@
-//! Records why a handler has failed on a message. The consumer attaches the text to the message's retry or dead letter.
+//! Records why the application's message handler has failed on a message. The consumer attaches that reason to the
+//! message when it is retried or becomes a dead letter.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The failure details of the current handler call, shared by all clones of a `Delivery`.
+/// The failure details of the current handler call, shared by all clones of the `Delivery` (the received message).
 #[derive(Debug, Default)]
 pub(crate) struct HandlerFailure(Mutex<FailureDetails>);
 
-// Programs pass deliveries to `catch_unwind`. Each field is replaced as a whole, so a panic cannot leave it
-// inconsistent.
+// Applications use a `Delivery` inside `catch_unwind`, which requires this trait. It holds because each field is
+// replaced as a whole, so a panic cannot leave one half-updated.
 impl std::panic::RefUnwindSafe for HandlerFailure {}
 
 #[derive(Debug, Default)]
 struct FailureDetails {
     text: Option<String>,
     /// Why the body could not be decoded. The `Error::Undecodable` given to the handler shares this `Arc`.
-    undecodable: Option<Arc<str>>,
+    decode_error: Option<Arc<str>>,
 }
 
 impl HandlerFailure {
@@ -30,12 +31,12 @@ impl HandlerFailure {
     }
 
     #[cfg(feature = "json")]
-    pub(crate) fn cannot_decode(&self, reason: Arc<str>) {
-        self.0.lock().undecodable = Some(reason);
+    pub(crate) fn set_decode_error(&self, reason: Arc<str>) {
+        self.0.lock().decode_error = Some(reason);
     }
 
-    pub(crate) fn take_undecodable(&self) -> Option<Arc<str>> {
-        self.0.lock().undecodable.take()
+    pub(crate) fn take_decode_error(&self) -> Option<Arc<str>> {
+        self.0.lock().decode_error.take()
     }
 
     pub(crate) fn clear(&self) {

@@ -191,7 +191,10 @@ pub(crate) async fn send_heartbeats(core: Weak<Core>) {
     while let Some(core) = core.upgrade() {
         core.start_heartbeats();
         core.start_uploads();
-        let (period, requested) = (core.settings.heartbeat, core.heartbeat_requested.clone());
+        let (period, requested) = (
+            core.settings.heartbeat_interval,
+            core.heartbeat_requested.clone(),
+        );
         drop(core);
         let gap = MIN_HEARTBEAT_INTERVAL.min(period);
         tokio::time::sleep(gap).await;

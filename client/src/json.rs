@@ -22,11 +22,12 @@ impl Message {
 }
 
 impl Delivery {
-    /// Parses the body as JSON. If a handler returns the resulting error, even wrapped in another error, the message
-    /// becomes a dead letter at once, with the reason attached.
+    /// Parses the body of a received message as JSON. If the application's message handler returns the resulting error,
+    /// even wrapped in another error, the message is not retried: it becomes a dead letter at once, with the reason
+    /// attached.
     pub fn json<'d, T: Deserialize<'d>>(&'d self) -> Result<T> {
         let body = self.body();
-        // Some writers begin with a byte order mark.
+        // Some producers put a UTF-8 byte order mark before the JSON.
         serde_json::from_slice(body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)).map_err(
             |error| {
                 let reason: Arc<str> = format!(
@@ -34,7 +35,7 @@ impl Delivery {
                     std::any::type_name::<T>()
                 )
                 .into();
-                self.failure().cannot_decode(reason.clone());
+                self.failure().set_decode_error(reason.clone());
                 Error::Undecodable { reason }
             },
         )

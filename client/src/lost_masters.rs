@@ -1,5 +1,6 @@
-//! Polls the name servers for masters that have disappeared from the routes of consumed topics. No request goes to such
-//! a master, so its return would otherwise be noticed only at the next periodic route refresh.
+//! A background task of the client that polls the name servers for *lost masters*: master brokers that have disappeared
+//! from the routes of consumed topics. The client sends no request to such a master, so without polling it would notice
+//! the master's return only at the next periodic route refresh.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -26,7 +27,7 @@ pub(crate) async fn poll_lost_masters(core: Weak<Core>) {
     }
 }
 
-/// By broker name: the consumed topics whose routes have lost its master.
+/// Maps the broker name of each lost master to the consumed topics whose routes have lost that master.
 fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for topic in core.consumed_topics() {
@@ -41,6 +42,7 @@ fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
 async fn poll_master(core: &Core, broker: &str, topics: &[String], round: usize) {
     // Rotate through the topics, because one of them may have been deleted at that broker.
     let topic = &topics[round % topics.len()];
+    // A maximum age of zero bypasses the route cache.
     let route = core.refresh_route(topic, Duration::ZERO).await;
     if route.is_ok_and(|route| route.has_master(broker)) {
         let others: Vec<_> = topics

@@ -1,10 +1,10 @@
-//! Random numbers for spreading load and for unique ids, not for secrets. `fastrand` is not suitable: it seeds
-//! itself with the time since the machine's start, so programs that start alike on two machines could create the same
-//! ids.
+//! Random numbers for spreading load and for unique ids, not for secrets. `fastrand` is not suitable: it seeds itself
+//! with the machine's uptime, so programs that start at the same uptime on two machines could create the same ids.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-/// 64 random bits: the keys of the standard library's hasher, which the system seeds.
+/// 64 random bits. Each `RandomState` has different keys, seeded by the operating system, so even its hash of no input
+/// is random.
 pub(crate) fn bits() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -1,4 +1,4 @@
-//! [`Settings`] of a client.
+//! The [`Settings`] of a client and their defaults.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -11,12 +11,13 @@ use crate::features::Features;
 /// Settings that producers, consumers and administration of a client share.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
+    /// The prefix that is added to topic and group names. Empty for none.
     pub(crate) namespace: String,
-    /// The instance name, if the application has chosen one.
+    /// The instance name, a part of the client id, if the application has chosen one.
     pub(crate) instance: Option<String>,
     pub(crate) request_timeout: Duration,
-    pub(crate) route_refresh: Duration,
-    pub(crate) heartbeat: Duration,
+    pub(crate) route_refresh_interval: Duration,
+    pub(crate) heartbeat_interval: Duration,
     /// The URL that returns the list of name servers. It is polled every `endpoint_period`.
     pub(crate) endpoint: Option<String>,
     pub(crate) endpoint_period: Duration,
@@ -24,6 +25,7 @@ pub(crate) struct Settings {
     pub(crate) offset_dir: PathBuf,
     /// Maximum size in bytes of a body after decompression.
     pub(crate) max_plain_body: usize,
+    /// The enabled Cargo features. By default those of this build; tests use fewer.
     pub(crate) features: Features,
 }
 
@@ -34,8 +36,8 @@ impl Default for Settings {
             namespace: String::new(),
             instance: None,
             request_timeout: Duration::from_secs(3),
-            route_refresh: Duration::from_secs(30),
-            heartbeat: Duration::from_secs(30),
+            route_refresh_interval: Duration::from_secs(30),
+            heartbeat_interval: Duration::from_secs(30),
             endpoint: None,
             endpoint_period: Duration::from_secs(120),
             offset_dir: home.join(".rocketmq_offsets"),

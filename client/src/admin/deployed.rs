@@ -109,7 +109,7 @@ impl ClusterFilters {
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
         // A "never sent" error tells the caller that nothing has changed. `effects` records whether any broker may have
         // received its request, so that the one error returned below does not promise that wrongly.
-        let effects = SideEffects::of(&outcomes);
+        let effects = SideEffects::from_results(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
             match outcome {

@@ -13,7 +13,7 @@ fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     // decode error in any other type, so it cannot be found by downcasting. But the error shares the `Arc` of its
     // reason: a second reference shows that it is still alive, and so was returned rather than handled.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
-        let reason = message.failure().take_undecodable()?;
+        let reason = message.failure().take_decode_error()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))
     };
     let reasons: Vec<_> = messages

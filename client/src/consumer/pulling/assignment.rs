@@ -348,7 +348,7 @@ impl Assignment {
         // Return the first error. If any other commit reached its broker, `effects` makes sure that the error does not
         // report `Error::never_sent`. Commits that had nothing to send are not counted for that.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
-        let mut effects = SideEffects::of(&results);
+        let mut effects = SideEffects::from_results(&results);
         results
             .into_iter()
             .try_for_each(|result| effects.track(result).map(drop))

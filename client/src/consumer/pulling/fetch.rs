@@ -399,10 +399,11 @@ mod tests {
         let silent = noticed + lookup + ERROR_BACKOFF + connect.backoff_max;
         assert!(silent <= most, "{silent:?}");
         // A change of a route or of the group's members that caused neither an error nor a notification.
-        let unnoticed = shared.route_refresh.max(own.rebalance_every) + shared.request_timeout;
+        let unnoticed =
+            shared.route_refresh_interval.max(own.rebalance_every) + shared.request_timeout;
         assert!(unnoticed <= most, "{unnoticed:?}");
         // The broker has lost its list of clients.
-        let beat = shared.heartbeat + shared.request_timeout;
+        let beat = shared.heartbeat_interval + shared.request_timeout;
         assert!(beat <= most, "{beat:?}");
         let waits = [
             ERROR_BACKOFF,

@@ -119,7 +119,7 @@ impl Settler {
         let results = join_all(requests).await;
         // Return the first error. If the request to any other broker was sent, `effects` makes sure that the error does
         // not report `Error::never_sent`.
-        let mut effects = SideEffects::of(&results);
+        let mut effects = SideEffects::from_results(&results);
         results
             .into_iter()
             .try_for_each(|result| effects.track(result))
