@@ -4,7 +4,7 @@ pub use minimq_remoting::internal::{CatalogClient, Draft};
 
 pub use crate::admin::catalog::catalog_client;
 pub use crate::admin::config::{key_origins, set_cluster_key};
-pub use crate::admin::deployed::until_compiled;
+pub use crate::admin::deployed::retry_while_compiling;
 pub use crate::admin::locate::{FilterTrial, locate_at, take_message, try_attached_filter};
 pub use crate::admin::store_hosts::registered_broker_of;
 pub use crate::admin::usage::{group_lags, topic_usage};

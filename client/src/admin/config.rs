@@ -1,5 +1,4 @@
-//! Admin requests that read and change the configuration of running brokers and name servers. Numbers in parentheses
-//! are request codes.
+//! Admin requests that read and change the configuration of running brokers and name servers.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use super::{Admin, body_of, body_text, properties_text};
 use crate::error::Result;
 
 impl Admin {
-    /// A broker's settings as properties text (26).
+    /// Returns a broker's settings as `key=value` lines (Java's properties format).
     pub async fn broker_config(&self, addr: &str) -> Result<String> {
         let answer = self
             .call(addr, Command::request(request::GET_BROKER_CONFIG))
@@ -19,7 +18,7 @@ impl Admin {
         body_text(addr, &answer)
     }
 
-    /// Changes settings of a broker (25).
+    /// Changes settings of a broker.
     pub async fn update_broker_config(
         &self,
         addr: &str,
@@ -30,7 +29,7 @@ impl Admin {
         self.call(addr, request).await.map(drop)
     }
 
-    /// A name server's settings as properties text (319).
+    /// Returns a name server's settings as `key=value` lines (Java's properties format).
     pub async fn name_server_config(&self, addr: &str) -> Result<String> {
         let answer = self
             .call(addr, Command::request(request::GET_NAMESRV_CONFIG))
@@ -38,7 +37,7 @@ impl Admin {
         body_text(addr, &answer)
     }
 
-    /// Changes settings of a name server (318).
+    /// Changes settings of a name server.
     pub async fn update_name_server_config(
         &self,
         addr: &str,
@@ -50,8 +49,8 @@ impl Admin {
     }
 }
 
-/// The source of the value of each of a broker's configuration keys (26). `None` if the broker's release does not
-/// report sources.
+/// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` if the
+/// broker is too old to report that, in which case it does not echo the header field `ORIGINS_FIELD`.
 pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>> {
     let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
     let answer = admin.call(addr, request).await?;
@@ -61,8 +60,8 @@ pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>
         .transpose()
 }
 
-/// Asks a master to set a key in the catalog (the cluster-wide configuration), or to remove it if `value` is `None`
-/// (25). A broker of release 0.1.5 would change only its local configuration.
+/// Asks the master at `addr` to set a key in the cluster-wide configuration, or to remove the key if `value` is `None`.
+/// A broker of mini-MQ 0.1.5 ignores the header field `CLUSTER_FIELD`, and changes only its local configuration.
 pub async fn set_cluster_key(
     admin: &Admin,
     addr: &str,

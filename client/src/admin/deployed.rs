@@ -156,7 +156,7 @@ pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
 }
 
 /// Repeats a call while the broker answers that its filter servers are compiling the module.
-pub async fn until_compiled<F: Future<Output = Result<Command>>>(
+pub async fn retry_while_compiling<F: Future<Output = Result<Command>>>(
     call: impl Fn() -> F,
 ) -> Result<Command> {
     let deadline = Instant::now() + COMPILE_TIMEOUT;
@@ -407,7 +407,8 @@ impl Admin {
             changes.push(async {
                 let mut effects = SideEffects::None;
                 for request in requests {
-                    let change = until_compiled(|| self.call_long(&broker.addr, request.clone()));
+                    let change =
+                        retry_while_compiling(|| self.call_long(&broker.addr, request.clone()));
                     effects.track(change.await)?;
                 }
                 Ok(())

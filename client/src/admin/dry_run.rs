@@ -1,4 +1,4 @@
-//! Dry runs: requests that would change something are recorded instead of sent.
+//! The admin client's dry-run mode: requests that would change something are recorded instead of sent.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl Admin {
     pub fn planned(&self) -> Vec<PlannedRequest> {
         self.dry_run_log
             .as_ref()
-            .map(|plan| plan.requests.lock().clone())
+            .map(|log| log.requests.lock().clone())
             .unwrap_or_default()
     }
 
@@ -51,6 +51,7 @@ impl Admin {
     pub(super) fn record_if_dry_run(&self, addr: &str, request: &Command) -> Option<Command> {
         let log = self.dry_run_log.as_ref()?;
         if !Trait::Changes.applies_to(request.code) {
+            // The protocol's table of request codes does not mark this request as mutating.
             return None;
         }
         let mut requests = log.requests.lock();
@@ -67,7 +68,8 @@ impl Admin {
                     .to_owned(),
             });
         }
-        // Callers of some requests parse these header fields, so give them neutral values.
+        // Build the fake answer; code 0 means success. Some `Admin` methods parse these header fields from their
+        // answers, so give the fields neutral values.
         Some(
             Command::request(0)
                 .with_ext("wipeTopicCount", "0")

@@ -1,6 +1,5 @@
 //! Admin requests that mini-MQ adds to RocketMQ's protocol: master election, backup reads, and diagnostics (corrupt
-//! records, mismatched subscriptions, long polls, queue locks and filter statistics). Numbers in parentheses are
-//! request codes.
+//! records, mismatched subscriptions, long polls, queue locks and filter statistics).
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -28,8 +27,8 @@ pub struct ElectedMaster {
 }
 
 impl Admin {
-    /// Promotes the slave at `addr` to master (31022). With `force`, does so even if the current master is alive and
-    /// does not hand over, or another slave has more messages.
+    /// Promotes the slave at `addr` to master. With `force`, does so even if the current master is alive and does not
+    /// hand over, or another slave has more messages.
     pub async fn elect_master(&self, addr: &str, force: bool) -> Result<ElectedMaster> {
         let request = Command::request_with(request::ELECT_MASTER, &ElectMasterRequest { force });
         let answer = self.call_long(addr, request).await?;
@@ -42,41 +41,42 @@ impl Admin {
         })
     }
 
-    /// Sends one of the backup requests (31041 to 31043). They are read-only, so a dry run sends them too.
+    /// Sends a request that reads a broker's data for a backup, with six times the usual timeout. Such requests change
+    /// nothing, so they are sent even if this client is in dry-run mode.
     #[doc(hidden)]
     pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
         self.core.call(addr, request, self.timeout * 6).await
     }
 
-    /// Corrupt parts of a broker's commit log, which are never returned to consumers (31000).
+    /// Lists the corrupt parts of a broker's commit log, which are never returned to consumers.
     pub async fn damaged_records(&self, addr: &str) -> Result<DamagedRecordList> {
         let request = Command::request(request::GET_DAMAGED_RECORDS);
         self.fetch_with_long_timeout(addr, request, DamagedRecordList::from_json)
             .await
     }
 
-    /// Members at a broker whose subscription differs from that of their group (31001).
+    /// Lists the consumers at a broker whose subscription differs from that of their group.
     pub async fn mixed_subscriptions(&self, addr: &str) -> Result<MixedSubscriptions> {
         let request = Command::request(request::GET_MIXED_SUBSCRIPTIONS);
         self.fetch_with_long_timeout(addr, request, MixedSubscriptions::from_json)
             .await
     }
 
-    /// Pulls that wait for messages at a broker (31002).
+    /// Lists the long polls at a broker: pull requests that are waiting for messages.
     pub async fn held_pulls(&self, addr: &str) -> Result<HeldPullList> {
         let request = Command::request(request::GET_HELD_PULLS);
         self.fetch_with_long_timeout(addr, request, HeldPullList::from_json)
             .await
     }
 
-    /// Locks on queues at a broker (31003).
+    /// Lists the queue locks that ordered consumers hold at a broker.
     pub async fn queue_locks(&self, addr: &str) -> Result<QueueLockList> {
         let request = Command::request(request::GET_QUEUE_LOCKS);
         self.fetch_with_long_timeout(addr, request, QueueLockList::from_json)
             .await
     }
 
-    /// Statistics of a filter server and of its filters (31010).
+    /// Returns the statistics of a filter server (which runs message filters for a broker) and of its filters.
     pub async fn filter_stats(&self, addr: &str) -> Result<FilterServerStats> {
         let request = Command::request(request::GET_FILTER_STATS);
         self.fetch(addr, request, FilterServerStats::from_json)

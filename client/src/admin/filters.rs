@@ -1,5 +1,5 @@
 //! Admin requests for filter servers, which run consumers' WebAssembly filters beside the brokers: listing their
-//! addresses, and uploading a filter without starting a consumer. Numbers in parentheses are request codes.
+//! addresses, and uploading a filter without starting a consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,13 @@ impl Admin {
     /// routes until it has seen every broker.
     pub async fn filter_servers(&self) -> Result<BTreeMap<String, Vec<String>>> {
         let info = self.cluster_info().await?;
-        let mut unseen: BTreeSet<&String> = info.broker_addr_table.keys().collect();
+        let mut unseen_brokers: BTreeSet<&String> = info.broker_addr_table.keys().collect();
         let mut found = BTreeMap::new();
-        // Every broker has a topic with its own name. The other topics are needed only for brokers without one.
+        // A broker normally has a topic named after itself, so try those topics first. List all topics only if some
+        // broker is still unseen after that.
         let mut topics = Vec::from_iter(info.broker_addr_table.keys().cloned()).into_iter();
         let mut has_listed_topics = false;
-        while !unseen.is_empty() {
+        while !unseen_brokers.is_empty() {
             let Some(topic) = topics.next() else {
                 if has_listed_topics {
                     break;
@@ -35,15 +36,18 @@ impl Admin {
                 route => route?,
             };
             for broker in &route.data.broker_datas {
-                unseen.remove(&broker.broker_name);
+                unseen_brokers.remove(&broker.broker_name);
             }
             found.extend(route.data.filter_server_table);
         }
         Ok(found)
     }
 
-    /// Uploads a filter to all filter servers of a topic (302). Returns the answer of each. The filter counts as used
-    /// only while this client is connected; members of a group upload it themselves.
+    /// Uploads the WebAssembly `module`, under the name `class_name`, to all filter servers of a topic. Returns each
+    /// server's address and result.
+    ///
+    /// A server regards the filter as in use only while this client stays connected. Consumers do not need this call,
+    /// since they upload their filter themselves.
     pub async fn push_filter(
         &self,
         topic: &str,

@@ -1,4 +1,5 @@
-//! Finds the messages with a key in all topics of a broker. Only brokers of mini-MQ know this request.
+//! Admin requests for tracking down a message: finding it by key across a broker's topics, and testing whether a
+//! consumer group's filter lets it through. Only mini-MQ brokers support them.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -8,7 +9,7 @@ use super::Admin;
 use crate::Delivery;
 use crate::error::{Error, Result};
 
-/// Returns the locations of the matching messages at one broker (request code 31009).
+/// Returns the locations of the messages that match `query` at the broker `addr`.
 pub async fn locate_at(
     admin: &Admin,
     addr: &str,
@@ -24,7 +25,7 @@ pub async fn locate_at(
         .await
 }
 
-/// Removes the record embedded in `location`, which came from the broker at `addr`, and decodes it.
+/// Takes the raw message record out of `location`, a search result from the broker at `addr`, and decodes it.
 pub fn take_message(admin: &Admin, addr: &str, location: &mut Location) -> Result<Delivery> {
     let record = location
         .take_record()

@@ -1,5 +1,5 @@
-//! Checks that tools run before an irreversible change: whether the account has permission, and which messages would
-//! expire. The checks change nothing. Numbers in parentheses are request codes.
+//! Checks that admin tools run before an irreversible change: whether the account has permission, and which messages
+//! would expire. The checks change nothing.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,16 @@ impl Admin {
         let probes = servers
             .iter()
             .map(|addr| self.delete_topic_at_name_server(addr, PROBE_TOPIC, None));
-        // Only refusals count: an unreachable name server must not block the change at the others.
+        // Return the first error that has a response code, which means that a name server refused. Ignore network
+        // errors: an unreachable name server must not block the change at the others.
         let mut answers = join_all(probes).await.into_iter();
         answers
             .find(|answer| answer.as_ref().err().and_then(Error::code).is_some())
             .unwrap_or(Ok(()))
     }
 
-    /// Previews what would expire if these changes were made to a topic's attributes (31080).
+    /// Asks the broker at `addr` which messages would expire if `changes` were applied to a topic's attributes. In
+    /// `changes`, `+key=value` sets an attribute and `-key` removes it.
     #[doc(hidden)]
     pub async fn preview_attributes(
         &self,
@@ -49,7 +51,7 @@ impl Admin {
         header_of(addr, &self.call_long(addr, request).await?)
     }
 
-    /// Previews what would expire if the broker had these settings (31080).
+    /// Asks the broker at `addr` which messages would expire if it had these settings.
     #[doc(hidden)]
     pub async fn preview_settings(
         &self,

@@ -1,5 +1,5 @@
-//! Admin requests for quotas (rate limits), which only mini-MQ brokers support. Account quotas are set here; topic and
-//! group quotas are set as attributes of the topic or group. Numbers in parentheses are request codes.
+//! Admin requests for quotas (rate limits), which only mini-MQ brokers support. The quotas of user accounts are set
+//! here; topic and group quotas are set as attributes of the topic or group.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::QuotaList;
@@ -10,7 +10,8 @@ use super::Admin;
 use crate::error::Result;
 
 impl Admin {
-    /// Changes the quotas of an account at a master (31085). `changes` is a text such as `+send.rate=1000,-consume.rate`.
+    /// Changes the quotas of an account on the master at `addr`. `changes` is a comma-separated list in which
+    /// `+key=value` sets a quota and `-key` removes one, such as `+send.rate=1000,-consume.rate`.
     pub async fn update_account_quota(
         &self,
         addr: &str,
@@ -24,7 +25,7 @@ impl Admin {
         self.call(addr, request).await.map(drop)
     }
 
-    /// The quotas of a broker, and how they are used (31086).
+    /// Lists the quotas of the broker at `addr`, with their current usage.
     pub async fn quotas(&self, addr: &str) -> Result<QuotaList> {
         let request = Command::request(request::GET_QUOTAS);
         self.fetch(addr, request, QuotaList::from_json).await

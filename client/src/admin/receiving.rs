@@ -1,6 +1,5 @@
 //! Admin requests for receive mode (RocketMQ's POP), in which consumers acknowledge single messages instead of owning
-//! queues: per-queue stats, and switching RocketMQ's Java consumers to that mode. Numbers in parentheses are request
-//! codes.
+//! queues. They read per-queue stats, and switch RocketMQ's Java consumers to that mode.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -12,8 +11,8 @@ use crate::core::none_if_refused;
 use crate::error::Result;
 
 impl Admin {
-    /// The queues from which a group receives, with their counts of waiting and in-flight messages (31008). Only
-    /// mini-MQ brokers report these.
+    /// The queues that a group consumes in receive mode, with their counts of waiting and in-flight messages. Only
+    /// mini-MQ brokers report these; other brokers contribute no queues.
     pub async fn received_queues(&self, group: &str) -> Result<Vec<ReceivedQueue>> {
         let brokers = self.brokers_of_group(group).await?;
         let answers = join_all(
@@ -34,9 +33,12 @@ impl Admin {
         Ok(found.map(|found| found.queues).unwrap_or_default())
     }
 
-    /// Sets how a group's Java consumers with `setClientRebalance(false)` consume a topic (401). If `share` is `None`,
-    /// they pull. With `Some(n)` they use receive mode, each from its own queues and those of `n` other members; 0
-    /// means all queues.
+    /// Sets how a group's Java consumers consume a topic. It affects only those that let the broker assign their queues
+    /// (`setClientRebalance(false)`). `share` selects the mode:
+    ///
+    /// - `None`: pull mode.
+    /// - `Some(0)`: receive mode, each member from all queues.
+    /// - `Some(n)`: receive mode, each member from its own queues and those of `n` other members.
     pub async fn set_consume_mode(
         &self,
         addr: &str,

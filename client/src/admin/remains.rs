@@ -9,8 +9,8 @@ use super::Admin;
 use crate::error::Result;
 
 impl Admin {
-    /// Counts what would be lost by removing the set of the master at `addr`, or the queues selected by `query`
-    /// (request code 31125).
+    /// Asks the master at `addr` how much data would be lost if its broker set, or the queues selected by `query`, were
+    /// removed.
     #[doc(hidden)]
     pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Remains> {
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());

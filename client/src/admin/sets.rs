@@ -21,7 +21,8 @@ use crate::error::Result;
 
 #[doc(hidden)]
 impl Admin {
-    /// [`cluster_info`](Self::cluster_info) with the names of the sets that have recently left, and the clusters that have a catalog.
+    /// Returns the [`cluster_info`](Self::cluster_info), extended by the names of sets that have recently left, and as
+    /// the second value the names of the clusters that have a catalog.
     pub async fn cluster_info_with_catalogs(&self) -> Result<(ClusterInfo, Vec<String>)> {
         let request =
             Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(WITH_ABSENT_SETS, "true");
@@ -32,7 +33,7 @@ impl Admin {
         Ok((info, clusters))
     }
 
-    /// A broker's report on its catalog membership (31110).
+    /// Asks a broker whether its set has joined the catalog (31110).
     pub async fn catalog_standing(&self, addr: &str) -> Result<MembershipReport> {
         let request = Command::request(request::GET_CATALOG_STANDING);
         self.fetch(addr, request, MembershipReport::from_json).await
@@ -79,8 +80,10 @@ impl Admin {
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
         )
+        // A tombstone in the catalog makes every set delete the topic.
         .with_ext(TOMBSTONE_FIELD, "true");
         let answer = self.call_long(addr, request).await?;
+        // The answer's header field `TROUBLE` describes the unfinished clean-up.
         Ok(answer.ext.get(TROUBLE).map(str::to_owned))
     }
 }

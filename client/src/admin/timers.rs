@@ -1,5 +1,5 @@
-//! Admin requests that list and recall timed messages: messages scheduled for later delivery that are not due yet.
-//! Numbers in parentheses are request codes.
+//! Admin requests that list and recall (cancel) timed messages. A timed message is scheduled for later delivery, and
+//! is *waiting* until it is due.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
@@ -11,7 +11,8 @@ use crate::error::Result;
 use crate::timers::recall_request;
 
 impl Admin {
-    /// The next `max` timed messages of a topic at all its masters, by due time (31004). With `key`, only those with this key or id.
+    /// Lists the first `max` waiting messages of a topic across all its masters, sorted by due time. With `key`, lists
+    /// only messages with that key or id.
     pub async fn waiting_messages(
         &self,
         topic: &str,
@@ -59,7 +60,8 @@ impl Admin {
         Ok(messages)
     }
 
-    /// As [`Producer::recall`](crate::Producer::recall), with one attempt (370). Returns the id of the message.
+    /// Cancels a timed message, given the recall handle from its send receipt, and returns the message's id. Unlike
+    /// [`Producer::recall`](crate::Producer::recall), it makes only one attempt.
     pub async fn recall(&self, handle: &str) -> Result<String> {
         let (request, handle) = recall_request(None, handle)?;
         let addr = self.core.master(&handle.topic, &handle.broker_name).await?;

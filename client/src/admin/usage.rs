@@ -1,5 +1,5 @@
-//! Admin requests that fetch the lag of all groups, or the size of all topics, in a single round trip. Only mini-MQ
-//! brokers support them. Numbers in parentheses are request codes.
+//! Admin requests that fetch the lag of all consumer groups, or the size of all topics, in a single round trip. Only
+//! mini-MQ brokers support them.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -9,7 +9,7 @@ use minimq_protocol::internal::usage::{UsageQuery, UsageReport};
 use super::Admin;
 use crate::error::Result;
 
-/// The lag of groups at a broker (31140).
+/// Fetches the lag of consumer groups from the broker at `addr`.
 pub async fn group_lags(admin: &Admin, addr: &str, query: &LagQuery) -> Result<LagReport> {
     let request = Command::request(request::GET_GROUP_LAGS).with_body(query.to_wire());
     admin
@@ -17,7 +17,7 @@ pub async fn group_lags(admin: &Admin, addr: &str, query: &LagQuery) -> Result<L
         .await
 }
 
-/// The sizes of topics at a broker (31141).
+/// Fetches the sizes of topics from the broker at `addr`.
 pub async fn topic_usage(admin: &Admin, addr: &str, query: &UsageQuery) -> Result<UsageReport> {
     let request = Command::request(request::GET_TOPIC_USAGE).with_body(query.to_wire());
     admin

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use minimq_client::internal::until_compiled;
+use minimq_client::internal::retry_while_compiling;
 use minimq_protocol::Command;
 use minimq_protocol::body::{GroupsToSet, TopicsToSet};
 use minimq_protocol::code::{request, response};
@@ -302,7 +302,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
 /// Sends a raw request, and repeats it while the broker answers that a filter module is still compiling.
 async fn call(cx: &Context, addr: &str, request: Command) -> Result<(), Failure> {
     let admin = cx.slow_admin(LONG_TIMEOUT);
-    let answer = until_compiled(|| admin.raw(addr, request.clone())).await?;
+    let answer = retry_while_compiling(|| admin.raw(addr, request.clone())).await?;
     if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) {
         cx.reach.warn(format!(
             "{addr} has no slave in sync, so the change is on that broker only"
