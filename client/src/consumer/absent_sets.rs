@@ -15,7 +15,7 @@ use crate::route::Route;
 
 enum Presence {
     InRoute,
-    /// The problem is reported until the indicator is dropped.
+    /// The set has left the route. The consumer's health shows a problem until this guard is dropped.
     Absent(HealthIndicator),
 }
 
@@ -24,24 +24,25 @@ enum Presence {
 pub(super) struct TopicBrokerSets(Mutex<BTreeMap<String, Presence>>);
 
 impl TopicBrokerSets {
-    /// Reports the sets that `route` no longer lists. Call this before releasing their queues, so that the consumer
-    /// does not briefly appear healthy.
+    /// Remembers the sets in `route`, and reports a problem for each known set that is missing from it. Call this
+    /// before the consumer releases the queues of those sets, so that it does not briefly appear healthy.
     pub(super) fn record_route(&self, topic: &str, route: &Route, health: &Arc<Health>) {
-        let routed = Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));
+        let sets_in_route =
+            Vec::from_iter(route.data.broker_datas.iter().map(|set| &set.broker_name));
         let mut sets = self.0.lock();
         for (set, presence) in sets.iter_mut() {
-            if matches!(presence, Presence::InRoute) && !routed.contains(&set) {
-                let part = ConsumerPart::Broker {
+            if matches!(presence, Presence::InRoute) && !sets_in_route.contains(&set) {
+                let affected_part = ConsumerPart::Broker {
                     topic: topic.to_owned(),
                     broker_name: set.clone(),
                 };
                 *presence = Presence::Absent(
-                    health.report_group_problem(part, &Error::broker_not_found(set)),
+                    health.report_group_problem(affected_part, &Error::broker_not_found(set)),
                 );
             }
         }
         sets.extend(
-            routed
+            sets_in_route
                 .into_iter()
                 .map(|set| (set.clone(), Presence::InRoute)),
         );
@@ -57,6 +58,7 @@ impl TopicBrokerSets {
     /// Keeps reporting the absent sets that the name servers also consider down, and forgets the others: those have
     /// only stopped hosting the topic, or have left the cluster permanently.
     pub(super) fn reconcile_with(&self, cluster: &ClusterInfo) {
+        // A set is down if a cluster still lists its name, but none of its brokers has a registered address.
         let is_down = |set: &String| {
             !cluster.broker_addr_table.contains_key(set)
                 && cluster

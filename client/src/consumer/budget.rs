@@ -41,7 +41,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Waits until some of the budget is free, and then counts these bytes.
+    /// Waits until usage is below the limit, and then charges `bytes`, even if that exceeds the limit.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize) -> MemoryCharge {
         let _guard = self.reservation_lock.lock().await;
         self.wait_for_room().await;
@@ -70,8 +70,8 @@ impl MemoryCharge {
         self.bytes
     }
 
-    /// Changes the charged amount. Shrinking wakes the waiters if the budget was used up before, since only then can
-    /// there be any.
+    /// Changes the charged amount. Tasks wait only while usage is at or above the limit, so shrinking wakes them only
+    /// if the previous usage was that high.
     pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {

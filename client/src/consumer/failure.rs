@@ -1,37 +1,44 @@
-//! Converts the return value of an application's handler into an outcome (done, retry or reject) for each message. The
-//! text of a returned error is recorded in the messages, for their retries and dead letters.
+//! Converts the return value of an application's message handler into an outcome (done, retry or reject) for each
+//! message.
+//!
+//! If the handler returns an error, `Delivery::explain` attaches its text to each message, as the reason for the retry
+//! or dead-lettering. If the error came from decoding a body with `Delivery::json`, no retry can help, so that message
+//! is rejected.
 
 use std::sync::Arc;
 
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Converts the handler's `output`. Also returns the indexes of the messages whose decode error (from `Delivery::json`)
-/// the handler has returned.
-fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
-    // Collect (index, is_returned, reason) for each message that failed to decode. The handler may have wrapped the
-    // decode error in any other type, so it cannot be found by downcasting. But the error shares the `Arc` of its
-    // reason: a second reference shows that it is still alive, and so was returned rather than handled.
+/// Converts the handler's `output` into an outcome, and attaches the text of an error to the messages. Also returns the
+/// indexes of the messages whose decode error made the handler fail.
+fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
+    // Collect (index, is_returned, reason) for each message that failed to decode.
+    //
+    // The handler may have handled the decode error, or returned it wrapped in any other type, so downcasting cannot
+    // find it. Instead, the message and the error share one `Arc` with the reason. If a second reference still exists,
+    // the error is alive and is assumed to be inside `output`. This must be checked before `output.into()` drops the
+    // error.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_decode_error()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))
     };
-    let reasons: Vec<_> = messages
+    let decode_errors: Vec<_> = messages
         .iter()
         .enumerate()
         .filter_map(decode_error_of)
         .collect();
-    // If `output` is an error, the conversion leaves its text in this thread-local.
+    // `into()` can return only the outcome. So the conversion of an `Err` passes the error's text through the
+    // thread-local `CONVERTED`, which stays `None` if the handler did not return an error.
     CONVERTED.set(None);
     let outcome = output.into();
     let Some(text) = CONVERTED.take() else {
         return (outcome, Vec::new());
     };
-    // `explain` records the text for the message's retry or dead letter.
     messages.iter().for_each(|message| message.explain(&text));
-    // A decode error caused the failure if the handler's error quotes it or still owns it.
+    // A decode error caused the failure if the handler's error contains its text or has wrapped it.
     let mut undecodable = Vec::new();
-    for (index, is_returned, reason) in reasons {
+    for (index, is_returned, reason) in decode_errors {
         if text.contains(&*reason) {
             undecodable.push(index);
         } else if is_returned {
@@ -52,7 +59,7 @@ fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
 
 /// The outcomes of a concurrent handler. No retry can help a body that cannot be decoded, so it is rejected.
 pub(super) fn outcomes(messages: &[Delivery], output: impl Into<Outcomes>) -> Outcomes {
-    let (outcomes, undecodable): (Outcomes, _) = convert(messages, output);
+    let (outcomes, undecodable): (Outcomes, _) = convert_and_record_error(messages, output);
     if undecodable.is_empty() {
         return outcomes;
     }
@@ -68,7 +75,7 @@ pub(super) fn ordered_outcome(
     message: Delivery,
     output: impl Into<OrderedOutcome>,
 ) -> OrderedOutcome {
-    match convert(&[message], output) {
+    match convert_and_record_error(&[message], output) {
         (outcome, undecodable) if undecodable.is_empty() => outcome,
         _ => OrderedOutcome::reject(),
     }

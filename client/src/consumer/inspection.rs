@@ -9,6 +9,8 @@ use super::membership::Membership;
 use super::pulling::AssignedQueue;
 use crate::core::VERSION;
 
+/// `membership` is the state shared by the consumer's tasks, and its `core` that of the whole client. The answer
+/// follows the format of RocketMQ's Java client, without a thread dump (`jstack`).
 pub(super) fn running_info(
     membership: &Membership,
     consume_type: ConsumeType,
@@ -59,7 +61,7 @@ pub(super) fn running_info(
         jstack: None,
         mq_table: queues
             .iter()
-            .map(|queue| ((*queue.queue).clone(), queue.info()))
+            .map(|assigned| ((*assigned.queue).clone(), assigned.info()))
             .collect(),
         properties: properties
             .into_iter()

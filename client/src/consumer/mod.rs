@@ -1,10 +1,23 @@
-//! Consumers. [`PushConsumer`], [`PullConsumer`] and [`Receiver`] are public handles to the consumer in `running`,
-//! which has two parts:
+//! The client's consumers. There are three public types:
 //!
-//! * its group state, subscriptions and health (`membership`, `health`)
-//! * a mode: owning queues and committing offsets (`pulling`), or acknowledging single messages (`receiving`)
+//! - [`PushConsumer`] (`push`) calls the application's handler with each message.
+//! - [`PullConsumer`] (`polled`, `stream`) lets the application poll for messages.
+//! - [`Receiver`] (`receiver`) lets the application fetch and acknowledge single messages.
 //!
-//! The modules are layered, and each imports only lower layers. `tests/layers.rs` lists and enforces the order.
+//! They share one implementation, which `running` starts and stops. It works in one of two modes. In `pulling`, a
+//! group's members divide the queues among themselves and commit offsets. In `receiving` (RocketMQ's POP), they own no
+//! queues and acknowledge each message.
+//!
+//! The other modules support both modes:
+//!
+//! - State: `settings`, `membership` (group and subscriptions) and `budget` (the memory limit).
+//! - Handler calls: `handler`, `watched` (hooks and tracing), and `outcome` and `failure` (return values).
+//! - Health: `health`, `status` (its public types), `liveness` (hung servers), and `group_checks` and `absent_sets`
+//!   (mismatched subscriptions, and brokers that have left a route).
+//! - Reports for admin tools: `stats` and `inspection`.
+//! - `shared_methods`: macros for the methods that the public types have in common.
+//!
+//! `tests/layers.rs` enforces which module may import which.
 
 mod absent_sets;
 mod budget;

@@ -16,15 +16,15 @@ const AVOID_DURATION: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct FilterServers {
     /// By address: until when the server is avoided.
-    avoided: Mutex<HashMap<String, Instant>>,
+    avoided_until: Mutex<HashMap<String, Instant>>,
 }
 
 impl FilterServers {
-    /// A random filter server among those that have not recently failed. If all have, a random one of all.
-    pub(super) fn pick<'a>(&self, all: &'a [String], now: Instant) -> Option<&'a str> {
-        let mut avoided = self.avoided.lock();
+    /// Picks a random server that has not recently failed. If every server has failed, picks any of them.
+    pub(super) fn pick<'a>(&self, addresses: &'a [String], now: Instant) -> Option<&'a str> {
+        let mut avoided = self.avoided_until.lock();
         avoided.retain(|_, until| *until > now);
-        let healthy: Vec<&String> = all
+        let healthy: Vec<&String> = addresses
             .iter()
             .filter(|addr| !avoided.contains_key(*addr))
             .collect();
@@ -32,25 +32,27 @@ impl FilterServers {
             false => healthy
                 .get(random::below(healthy.len()))
                 .map(|addr| addr.as_str()),
-            true => all.get(random::below(all.len())).map(String::as_str),
+            true => addresses
+                .get(random::below(addresses.len()))
+                .map(String::as_str),
         }
     }
 
     /// Whether there is a filter server that has not recently failed.
-    pub(super) fn has_healthy(&self, all: &[String], now: Instant) -> bool {
-        let avoided = self.avoided.lock();
+    pub(super) fn has_healthy(&self, addresses: &[String], now: Instant) -> bool {
+        let avoided = self.avoided_until.lock();
         let is_healthy = |addr: &String| avoided.get(addr).is_none_or(|until| *until <= now);
-        all.iter().any(is_healthy)
+        addresses.iter().any(is_healthy)
     }
 
     pub(super) fn record_failure(&self, addr: &str, now: Instant) {
-        self.avoided
+        self.avoided_until
             .lock()
             .insert(addr.to_owned(), now + AVOID_DURATION);
     }
 
     pub(super) fn record_success(&self, addr: &str) {
-        let mut avoided = self.avoided.lock();
+        let mut avoided = self.avoided_until.lock();
         if !avoided.is_empty() {
             avoided.remove(addr);
         }
@@ -64,19 +66,19 @@ mod tests {
     #[test]
     fn a_failed_filter_server_is_avoided_for_30_seconds() {
         let (servers, now) = (FilterServers::default(), Instant::now());
-        let all = ["a:1".to_owned(), "b:1".to_owned()];
+        let addresses = ["a:1".to_owned(), "b:1".to_owned()];
         servers.record_failure("a:1", now);
-        assert!((0..50).all(|_| servers.pick(&all, now) == Some("b:1")));
+        assert!((0..50).all(|_| servers.pick(&addresses, now) == Some("b:1")));
         let later = now + Duration::from_secs(31);
-        assert!((0..200).any(|_| servers.pick(&all, later) == Some("a:1")));
+        assert!((0..200).any(|_| servers.pick(&addresses, later) == Some("a:1")));
         servers.record_failure("a:1", later);
         servers.record_failure("b:1", later);
         assert!(
-            servers.pick(&all, later).is_some(),
+            servers.pick(&addresses, later).is_some(),
             "better a bad one than none"
         );
-        assert!(!servers.has_healthy(&all, later));
-        assert!(servers.has_healthy(&all, later + AVOID_DURATION));
+        assert!(!servers.has_healthy(&addresses, later));
+        assert!(servers.has_healthy(&addresses, later + AVOID_DURATION));
         assert_eq!(servers.pick(&[], later), None);
     }
 }

@@ -1,8 +1,15 @@
-//! Pull mode: the members of a group divide the queues among themselves, and commit offsets.
+//! The consumer's pull mode: the members of a group divide the queues among themselves, pull messages from them, and
+//! commit offsets. Begin reading at `owner`, the task that manages one assigned queue.
 //!
-//! `balance` decides which queues this member gets, and `assignment` starts a task for each queue. Begin reading at
-//! that task, in `owner`. It runs the fetch loop (`fetch`), whose messages go to a handler (`concurrent`, `ordered`) or
-//! to an application that polls (`polls`).
+//! - Assignment: `balance` decides which queues this member gets, and `assignment` starts a task for each. `slot` has a
+//!   queue's control state, and `queue` its message buffer.
+//! - Queue locks: `locks` acquires and renews them at the brokers, and `lease` tracks whether a lock is still valid.
+//! - Fetching: `fetch` is the loop, `request` sends one pull, and `filter_servers` chooses the server for a pull with a
+//!   WebAssembly filter. `continuity` detects that a broker has reused offsets after losing data.
+//! - Delivery: `concurrent` and `ordered` call the application's handler, and `polls` serves an application that polls.
+//!   `send_back` has failed messages retried, and `stall` reports a queue that does not advance.
+//! - Offsets: `start` finds a queue's initial offset, and `commit` saves progress. `offset_store` keeps offsets at the
+//!   brokers or in a local file (`offset_file`).
 
 mod assignment;
 mod balance;

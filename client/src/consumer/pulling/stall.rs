@@ -1,5 +1,6 @@
-//! Reports a health problem when a queue is stalled: the application does not finish its oldest message, so the offset
-//! cannot advance.
+//! Reports a problem in a consumer's health status when one of its queues is stalled: the application does not finish
+//! the queue's oldest message, so the consumer offset cannot advance. The report comes after `STALLED_AFTER`, or sooner
+//! if that message blocks all later ones.
 
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use crate::consumer::health::STALLED_AFTER;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
 
-/// How often the oldest message is checked. If it blocks all later messages, a stall is reported after only one
-/// interval.
+/// How often the oldest unfinished message is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The shorter interval used once a stall is reported, so that the report is cleared promptly.
 const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Monitors one queue, and never returns. `is_polled` says that the application polls instead of having a handler.
@@ -24,10 +25,10 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
             continue;
         };
         let since = Instant::now();
-        // Watch this message until it is finished. Dropping the indicator in `problem` then resolves the report.
-        let mut problem = None;
+        // Watch this message until it is finished. A reported stall is cleared when its health indicator is dropped.
+        let mut stall_indicator = None;
         loop {
-            sleep(if problem.is_some() {
+            sleep(if stall_indicator.is_some() {
                 STALLED_CHECK_INTERVAL
             } else {
                 CHECK_INTERVAL
@@ -41,15 +42,15 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
                     true => "the application has neither acknowledged nor committed it",
                     false => "no handler has finished it",
                 };
-                let name = (*queue.queue).clone();
-                let indicator = problem.get_or_insert_with(|| {
+                let message_queue = (*queue.queue).clone();
+                let indicator = stall_indicator.get_or_insert_with(|| {
                     queue
                         .membership
                         .health
-                        .indicator(ConsumerPart::Queue(name.clone()))
+                        .indicator(ConsumerPart::Queue(message_queue.clone()))
                 });
                 indicator.report_failure(&Error::Stalled {
-                    queue: name,
+                    queue: message_queue,
                     offset,
                     reason: reason.to_owned(),
                 });
@@ -58,8 +59,9 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
     }
 }
 
-/// Whether the queue has nothing to hand out, and no room for more.
+/// Whether the queue's buffer has no more messages for the application, and no room to pull more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
+    // `membership` is the state that all queues of this consumer share, including their memory budget.
     let membership = &queue.membership;
     queue.with_buffer(|messages| {
         let is_full = messages.is_full(&membership.settings.limits)

@@ -1,8 +1,13 @@
 //! Receive mode (RocketMQ's POP): a consumer owns no queues, and the broker hides each delivered message until it is
 //! acknowledged or its invisible time expires.
 //!
-//! `source` fetches from one broker, `inbox` passes the messages to waiting callers, and `receipt` acknowledges,
-//! retries or rejects them. `handle_each` drives these steps for a push consumer. `stall` reports stuck messages.
+//! - `source` fetches messages from one broker.
+//! - `inbox` passes the fetched messages to waiting callers.
+//! - `taken` defines `Taken`, a delivered message as the application sees it.
+//! - `receipt` acknowledges, retries or rejects a message.
+//! - `handle_each` drives these steps for a push consumer.
+//! - `unsettled` tracks the messages that are neither acknowledged nor rejected yet.
+//! - `stall` reports stuck messages.
 
 mod handle_each;
 mod inbox;

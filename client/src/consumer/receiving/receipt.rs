@@ -1,5 +1,8 @@
-//! *Settles* messages in receive mode (RocketMQ's POP): sends the requests that acknowledge, retry, reject or give back
-//! a delivered message, or extend the time for which the broker hides it.
+//! Reports the outcome of delivered messages to the broker in receive mode (RocketMQ's POP). In that mode the broker
+//! hides a delivered message for some time, and redelivers it unless it is acknowledged.
+//!
+//! A `Receipt` identifies a delivery. With it, the `Settler` *settles* the message (acknowledges, retries, rejects or
+//! gives it back), or extends the time for which it is hidden.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,20 +53,24 @@ impl Receipt {
     }
 }
 
+/// What to do with a delivered message, other than acknowledging it.
 #[derive(Clone, Copy)]
 pub(super) enum VisibilityChange {
+    /// Keep the message hidden for this time.
     Extend(Duration),
     /// Redeliver after the delay of the group's retry policy.
     Retry,
     RetryAfter(Duration),
     /// Make the message a dead letter.
     Reject,
-    /// The application has not seen the message, so the delivery does not count as an attempt.
+    /// Make the message visible again at once. The application has not seen it, so the delivery does not count as an
+    /// attempt.
     GiveBack,
 }
 
 /// Settles the messages of one consumer, and tracks those that are outstanding.
 pub(super) struct Settler {
+    /// The consumer's group name, settings, stats and client.
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
@@ -82,14 +89,14 @@ impl Settler {
         }
         receipts.sort_unstable();
         let mut by_broker = BTreeMap::<&str, Vec<BatchAck>>::new();
-        for run in receipts.chunk_by(|a, b| a.fits_same_batch_ack(b)) {
+        for batch in receipts.chunk_by(|a, b| a.fits_same_batch_ack(b)) {
             let Receipt {
                 queue,
                 pop_time,
                 checksum,
                 ..
-            } = run[0];
-            let mut item = BatchAck {
+            } = batch[0];
+            let mut batch_ack = BatchAck {
                 group: self.membership.group.clone(),
                 topic: queue.topic.clone(),
                 queue_id: queue.queue_id,
@@ -97,11 +104,14 @@ impl Settler {
                 revive_qid: *checksum,
                 ..BatchAck::default()
             };
-            item.set_offsets(&Vec::from_iter(run.iter().map(|receipt| receipt.offset)));
+            batch_ack.set_offsets(&Vec::from_iter(batch.iter().map(|receipt| receipt.offset)));
             self.membership
                 .stats
-                .record_consumed(&queue.topic, run.len(), Duration::ZERO);
-            by_broker.entry(&queue.broker_name).or_default().push(item);
+                .record_consumed(&queue.topic, batch.len(), Duration::ZERO);
+            by_broker
+                .entry(&queue.broker_name)
+                .or_default()
+                .push(batch_ack);
         }
         let mut requests = Vec::new();
         for (broker_name, acks) in by_broker {
@@ -117,8 +127,9 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
-        // Return the first error. If the request to any other broker was sent, `effects` makes sure that the error does
-        // not report `Error::never_sent`.
+        // Return the first error. That error may say that its request was never sent, although a request to another
+        // broker took effect. `track` then wraps it in `Error::Interrupted`, so that the caller does not assume that
+        // nothing was acknowledged.
         let mut effects = SideEffects::from_results(&results);
         results
             .into_iter()
@@ -214,6 +225,7 @@ impl Settler {
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
         let core = &self.membership.core;
         let started = Instant::now();
+        // Remembers whether an earlier attempt may have taken effect, so that the final error can say so.
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {
@@ -254,7 +266,8 @@ pub(super) fn is_transient(error: &Error) -> bool {
     if let Error::Interrupted { source } = error {
         return is_transient(source);
     }
-    // A refusal has a kind if the broker's current state caused it, for example a change of master.
+    // `refusal_kind` is `Some` if the broker refused because of its current state, such as a change of master, so a
+    // later attempt may succeed.
     error.refusal_kind().is_some()
         || matches!(
             error,
