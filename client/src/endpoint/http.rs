@@ -7,7 +7,7 @@ use super::ENDPOINT;
 use crate::error::{Error, Result};
 
 /// Maximum size in bytes of the response's headers, and separately of its body.
-const MAX_ENDPOINT_ANSWER: u64 = 64 * 1024;
+const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// Fetches the list from an HTTP endpoint. Expects status 200, and reads the first line of the body.
 pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<String> {
@@ -17,14 +17,14 @@ pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<Strin
             format!("{url} is not an http:// URL"),
         ));
     }
-    let io = |source| Error::io(format!("asking {url} for name servers"), source);
+    let io_error = |source| Error::io(format!("asking {url} for name servers"), source);
     let target = url.to_owned();
     let exchange = tokio::task::spawn_blocking(move || http_get(&target, timeout));
     // This timeout includes the wait for a blocking thread. The timeout in `http_get` ensures that the thread is
     // released.
     // The nested results are, from the outside: the timeout, the blocking task, and the HTTP request.
     match tokio::time::timeout(timeout, exchange).await {
-        Ok(Ok(Ok((status, body)))) => endpoint_list(status, &body).ok_or_else(|| {
+        Ok(Ok(Ok((status, body)))) => parse_address_list(status, &body).ok_or_else(|| {
             Error::bad_answer(url, format!("no name servers (HTTP status {status})"))
         }),
         Err(_) | Ok(Ok(Err(ureq::Error::Timeout(_)))) => Err(Error::Timeout {
@@ -32,8 +32,8 @@ pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<Strin
             after: timeout,
         }),
         Ok(Ok(Err(ureq::Error::Protocol(error)))) => Err(Error::bad_answer(url, error)),
-        Ok(Ok(Err(error))) => Err(io(error.into_io())),
-        Ok(Err(error)) => Err(io(std::io::Error::other(error))),
+        Ok(Ok(Err(error))) => Err(io_error(error.into_io())),
+        Ok(Err(error)) => Err(io_error(std::io::Error::other(error))),
     }
 }
 
@@ -43,7 +43,7 @@ fn http_get(url: &str, timeout: Duration) -> std::result::Result<(u16, String), 
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)
-        .max_response_header_size(MAX_ENDPOINT_ANSWER as usize)
+        .max_response_header_size(MAX_RESPONSE_BYTES as usize)
         .timeout_global(Some(timeout))
         .build()
         .new_agent();
@@ -51,11 +51,11 @@ fn http_get(url: &str, timeout: Duration) -> std::result::Result<(u16, String), 
     let status = answer.status().as_u16();
     let mut body = Vec::new();
     let reader = answer.into_body().into_reader();
-    reader.take(MAX_ENDPOINT_ANSWER).read_to_end(&mut body)?;
+    reader.take(MAX_RESPONSE_BYTES).read_to_end(&mut body)?;
     Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
-fn endpoint_list(status: u16, body: &str) -> Option<String> {
+fn parse_address_list(status: u16, body: &str) -> Option<String> {
     let line = body.trim().lines().next()?.trim();
     (status == 200).then(|| line.to_owned())
 }
@@ -67,11 +67,11 @@ mod tests {
     #[test]
     fn only_a_good_http_answer_gives_a_list() {
         assert_eq!(
-            endpoint_list(200, " h:1;h:2\nmore").as_deref(),
+            parse_address_list(200, " h:1;h:2\nmore").as_deref(),
             Some("h:1;h:2")
         );
-        assert_eq!(endpoint_list(404, "h:1"), None);
-        assert_eq!(endpoint_list(200, "  "), None);
+        assert_eq!(parse_address_list(404, "h:1"), None);
+        assert_eq!(parse_address_list(200, "  "), None);
     }
 
     #[tokio::test]
