@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// When [`Producer::send_batched`](super::Producer::send_batched) sends the collected messages: when one of these
-/// limits is reached.
+/// The limits of a batch. [`Producer::send_batched`](super::Producer::send_batched) collects messages, and sends them
+/// as soon as one of these limits is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batching {
-    /// Bytes of all records: bodies, properties, and 22 bytes for each message. A message that reaches this limit
-    /// alone is sent alone.
+    /// Maximum size of a batch, counting bodies, properties, and 22 bytes of framing for each message. A message that
+    /// reaches this limit by itself is sent separately.
     pub max_bytes: usize,
     /// Maximum number of messages in a batch.
     pub max_messages: usize,
@@ -29,6 +29,7 @@ impl Default for Batching {
 }
 
 impl Batching {
+    /// Validates the limits. A batch is sent as one message, so it must fit in `max_message_size`.
     pub(super) fn check(&self, max_message_size: usize) -> Result<()> {
         if self.max_messages == 0 || self.max_bytes == 0 {
             return Err(Error::invalid("batching", "sizes must be at least 1"));

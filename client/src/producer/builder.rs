@@ -103,7 +103,7 @@ impl ProducerBuilder {
                 ],
                 retry_if_unconfirmed: false,
                 max_message_size: 4 << 20,
-                compress_from: DEFAULT_THRESHOLD,
+                compression_threshold: DEFAULT_THRESHOLD,
                 compression: CompressionType::Zlib,
                 compression_level: DEFAULT_LEVEL,
                 new_topic_queues: 4,
@@ -169,7 +169,7 @@ impl ProducerBuilder {
 
     /// Bodies of at least this size are compressed: 4096 bytes by default. `usize::MAX` turns compression off.
     pub fn compress_from(mut self, bytes: usize) -> Self {
-        self.settings.compress_from = bytes;
+        self.settings.compression_threshold = bytes;
         self.wants_compression = true;
         self
     }
@@ -284,8 +284,10 @@ impl ProducerBuilder {
         // If this build lacks the codec: turn compression off if it was only the default, and fail if the application
         // asked for it. A `compress_from` of `usize::MAX` means off.
         match features.require(kind.feature(), "compression") {
-            Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
-            Err(missing) if self.settings.compress_from != usize::MAX => return Err(missing),
+            Err(_) if !self.wants_compression => self.settings.compression_threshold = usize::MAX,
+            Err(missing) if self.settings.compression_threshold != usize::MAX => {
+                return Err(missing);
+            }
             _ => {}
         }
         let mut hooks = self.hooks;

@@ -17,27 +17,29 @@ use crate::route::Route;
 /// The brokers at which a send has timed out. Sends avoid them until they answer again.
 #[derive(Default)]
 pub(super) struct HungBrokers {
-    /// By broker name. The guard ends the task that probes the broker.
+    /// For each hung broker, by name: the guard of the background task that probes it. Dropping the guard cancels the
+    /// task.
     pub(super) probes: RwLock<HashMap<String, DropGuard>>,
-    pub(super) changes: AtomicU64,
+    pub(super) version: AtomicU64,
 }
 
 impl HungBrokers {
-    /// How often a broker was added or removed.
-    pub(super) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+    /// A counter that grows whenever a broker is added or removed, so that callers can detect that their cached choices
+    /// are stale.
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         // Skip the lock if no broker was ever added.
-        self.changes() == 0 || self.probes.read().is_empty()
+        self.version() == 0 || self.probes.read().is_empty()
     }
 
     pub(super) fn contains(&self, broker: &str) -> bool {
-        self.changes() > 0 && self.probes.read().contains_key(broker)
+        self.version() > 0 && self.probes.read().contains_key(broker)
     }
 
-    /// Whether one of the queues is at another broker, which is not hung.
+    /// Whether any of `queues` is on a broker that is neither `broker` nor hung.
     pub(super) fn has_alternative(&self, queues: &[MessageQueue], broker: &str) -> bool {
         queues
             .iter()
@@ -46,13 +48,14 @@ impl HungBrokers {
 
     pub(super) fn remove(&self, broker: &str) {
         if self.probes.write().remove(broker).is_some() {
-            self.changes.fetch_add(1, Ordering::Release);
+            self.version.fetch_add(1, Ordering::Release);
         }
     }
 }
 
-/// By topic: whether it has the attribute `dedup.window`. Brokers are asked only when this affects where a message is
-/// sent.
+/// Caches, by topic name, whether brokers deduplicate the topic's messages (the topic attribute `dedup.window`). If so,
+/// a retried send stays on the same queue, so that the duplicate is detected. Brokers are queried only when a send
+/// needs this information.
 #[derive(Default)]
 pub(super) struct DedupTopics(
     pub(super) DashMap<String, Arc<tokio::sync::Mutex<CachedDedupWindow>>>,
@@ -60,18 +63,19 @@ pub(super) struct DedupTopics(
 
 #[derive(Default)]
 pub(super) struct CachedDedupWindow {
+    /// Whether the topic deduplicates. `None` until a query has succeeded.
     pub(super) has_window: Option<bool>,
     /// When the cached value expires.
     pub(super) valid_until: Option<Instant>,
 }
 
-/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order), including those of brokers that
-/// are down.
+/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order). The list includes the queues of
+/// brokers that are down, so that an outage does not move keys to other queues.
 #[derive(Debug)]
 pub(super) struct StrictOrderQueues {
     /// The route from which the list was built. `None` after a broker has reported that the list may be stale.
     pub(super) route: Option<Arc<Route>>,
     /// The queue count of every broker that has appeared in the topic's route.
-    pub(super) counts: BTreeMap<String, i32>,
+    pub(super) queue_counts: BTreeMap<String, i32>,
     pub(super) queues: Vec<MessageQueue>,
 }

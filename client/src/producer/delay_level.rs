@@ -1,6 +1,8 @@
-//! Checks delay levels above the default ones. If a broker does not have a level, it uses its longest delay: two
-//! hours for what may have been meant as 60 seconds. So the client asks for the broker's levels before it sends such
-//! a message.
+//! Checks, before a send, that the broker supports the message's delay. A *timed* message has an explicit delivery
+//! time. A *delay level* is instead a position in the broker's list of delays, `messageDelayLevel`.
+//!
+//! A broker silently treats a level beyond its list as the last one. A user who passes 60, meaning seconds, would by
+//! default get two hours. So for a level beyond the default list, the client first asks for the broker's list.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -21,16 +23,16 @@ impl Outgoing {
 }
 
 impl ProducerState {
-    /// Refuses a message whose delay level the broker does not have. If the broker does not tell its levels, the
-    /// message is accepted. A timed message is refused unless the broker has timers.
+    /// Fails if the broker lacks the message's delay level, or if the message is timed and the broker does not support
+    /// timed messages. Any level passes if the broker's levels cannot be read.
     pub(super) async fn check_delay_level(&self, addr: &str, outgoing: &Outgoing) -> Result<()> {
         if outgoing.is_timed {
             return self.core.require_timer_support(addr, &outgoing.topic).await;
         }
         let level = outgoing.delay_level;
-        let is_supported = |highest: i32| level <= highest;
-        // Levels above the known highest one are asked for again, because the broker may have been restarted with
-        // more levels.
+        let is_supported = |max_level: i32| level <= max_level;
+        // No request is needed if the level is within the default list or the broker's cached maximum. The cache is
+        // never used to refuse a level, because the broker may have been restarted with more levels.
         if is_supported(DEFAULT_MAX_LEVEL)
             || self
                 .delay_levels
@@ -42,20 +44,20 @@ impl ProducerState {
         let request = Command::request(request::GET_BROKER_CONFIG);
         let timeout = self.core.settings.request_timeout;
         // If the levels are not disclosed, `i32::MAX` accepts every level.
-        let highest = match self.core.call(addr, request, timeout).await {
+        let max_level = match self.core.call(addr, request, timeout).await {
             Ok(answer) => parse_max_level(&answer.body).unwrap_or(i32::MAX),
             Err(Error::Refused { .. }) => i32::MAX,
-            // The send will fail for the same reason.
+            // The broker is unreachable. Let the send itself run into that error and report it.
             Err(_) => return Ok(()),
         };
-        self.delay_levels.insert(addr.to_owned(), highest);
-        if is_supported(highest) {
+        self.delay_levels.insert(addr.to_owned(), max_level);
+        if is_supported(max_level) {
             return Ok(());
         }
         Err(Error::Message {
             topic: outgoing.topic.clone(),
             reason: format!(
-                "its delay level is {level}, but the broker {addr} has levels 1 to {highest}: a level is a place in the list messageDelayLevel, not a time"
+                "its delay level is {level}, but the broker {addr} has levels 1 to {max_level}: a level is a place in the list messageDelayLevel, not a time"
             ),
         })
     }

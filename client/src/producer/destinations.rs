@@ -1,5 +1,6 @@
 //! A producer's per-topic cache of queues, connections and request header templates. It lets the fast path of a send
-//! skip route lookups and most encoding.
+//! skip route lookups and most encoding. It leaves out *hung* brokers: those at which a send has timed out, and which
+//! have not answered since.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,13 +16,14 @@ pub(super) struct Destinations {
     pub(super) queues: Vec<Destination>,
     /// The topic's round-robin counter.
     pub(super) counter: Arc<AtomicUsize>,
-    /// The producer's count of route and hung-broker changes when this cache was built. The cache is stale once the
-    /// count differs.
+    /// The producer increments a version number whenever a route or the set of hung brokers changes. This is the
+    /// version for which the cache was built; the cache is stale once they differ.
     pub(super) version: u64,
-    /// Time limit of a first attempt.
+    /// The timeout of the first attempt to send a message.
     pub(super) attempt_timeout: Duration,
 }
 
+/// One writable queue, with its broker's address and connection, and the pre-encoded header for sends to it.
 pub(super) struct Destination {
     pub(super) queue: MessageQueue,
     pub(super) addr: String,

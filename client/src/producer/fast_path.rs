@@ -86,7 +86,7 @@ impl Destinations {
 impl ProducerState {
     /// Grows whenever a route or the set of hung brokers changes.
     fn destinations_version(&self) -> u64 {
-        self.core.routes.changes() + self.hung_brokers.changes()
+        self.core.routes.changes() + self.hung_brokers.version()
     }
 
     /// The destinations of a topic, if all of them are known and connected.
@@ -116,7 +116,7 @@ impl ProducerState {
             && !self.quota_wait_queues.has_waiting_sends()
             && !message.has_reserved()
             && message.delay_level <= delay_level::DEFAULT_MAX_LEVEL
-            && message.body.len() < self.settings.compress_from
+            && message.body.len() < self.settings.compression_threshold
             && self.core.settings.namespace.is_empty()
             && !self.may_need_dedup_routing(message)
     }

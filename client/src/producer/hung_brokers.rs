@@ -72,7 +72,7 @@ impl ProducerState {
         let probing = self.stopping.child_token();
         probes.insert(queue.broker_name.clone(), probing.clone().drop_guard());
         // Invalidates the producer's cached send destinations.
-        self.hung_brokers.changes.fetch_add(1, Ordering::Release);
+        self.hung_brokers.version.fetch_add(1, Ordering::Release);
         drop(probes);
         tracing::warn!(
             broker = queue.broker_name,
@@ -90,7 +90,7 @@ impl ProducerState {
 
     /// Runs a step that precedes sending the message, with a timeout. A timeout is returned as a connect error, so that
     /// the message counts as never sent.
-    pub(super) async fn prepare_within(
+    pub(super) async fn run_step_with_timeout(
         &self,
         limit: Duration,
         queue: &MessageQueue,

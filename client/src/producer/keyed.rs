@@ -1,6 +1,9 @@
-//! Maps the key of a keyed send to a queue, so that messages with the same key keep their order. With `strict_order`,
-//! the list of queues comes from the topic's order configuration (a fixed list at the name servers), or else from all
-//! brokers seen in its routes.
+//! Hashes a message's sharding key to a queue, so that messages with the same key keep their order.
+//!
+//! By default the key selects among the writable queues of the topic's current route, so keys move when a broker goes
+//! down. The setting `strict_order` uses a stable list instead: the topic's *order configuration* (a fixed list of
+//! brokers and queue counts at the name servers) or, without one, the queues of every broker seen in the topic's routes
+//! so far.
 
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::hash::java_string_hash;
@@ -17,8 +20,8 @@ pub(super) fn index_of(key: &str, queue_count: usize) -> usize {
 }
 
 impl ProducerState {
-    /// Marks the cached queue list as stale. While a topic is resized, its order configuration may change although its
-    /// route does not.
+    /// Forces the topic's cached queue list to be rebuilt. Normally only a changed route does that, but while a topic
+    /// is resized, its order configuration may change although its route does not.
     pub(super) fn invalidate_queues(&self, topic: &str) {
         if let Some(mut cached) = self.strict_order_queues.get_mut(topic) {
             cached.route = None;
@@ -35,30 +38,30 @@ impl ProducerState {
         if !self.settings.strict_order {
             return select_queue(&route.writable);
         }
-        let is_cached = self
+        let is_cache_current = self
             .strict_order_queues
             .get(topic)
             .is_some_and(|cached| cached.route.as_ref() == Some(&route));
-        if !is_cached {
+        if !is_cache_current {
             // Fetch the order configuration separately: routes include it only if the name server has
             // `orderMessageEnable`.
-            let order = crate::Admin::new(self.core.clone())
+            let order_config = crate::Admin::new(self.core.clone())
                 .order_config(topic)
                 .await?;
             // Merge the route's queue counts into the earlier ones, so that brokers that are down keep their queues.
-            let counts = self
+            let queue_counts = self
                 .strict_order_queues
                 .get(topic)
-                .map(|cached| cached.counts.clone());
-            let mut counts = counts.unwrap_or_default();
-            counts.extend(
+                .map(|cached| cached.queue_counts.clone());
+            let mut queue_counts = queue_counts.unwrap_or_default();
+            queue_counts.extend(
                 route.data.queue_datas.iter().map(|queue_data| {
                     (queue_data.broker_name.clone(), queue_data.write_queue_nums)
                 }),
             );
-            let mut queues = ordered_queues(topic, order.as_deref().unwrap_or_default());
+            let mut queues = ordered_queues(topic, order_config.as_deref().unwrap_or_default());
             if queues.is_empty() {
-                counts
+                queue_counts
                     .iter()
                     .for_each(|(broker, count)| push_queues(&mut queues, topic, broker, *count));
             }
@@ -66,7 +69,7 @@ impl ProducerState {
                 topic.to_owned(),
                 StrictOrderQueues {
                     route: Some(route),
-                    counts,
+                    queue_counts,
                     queues,
                 },
             );

@@ -1,5 +1,17 @@
-//! [`Producer`]: sends messages. `handle` has the public methods, `send` the retry loop, and `fast_path` the common
-//! case of a single attempt. Batched, keyed, one-way, transactional and request-reply sends each have their own module.
+//! [`Producer`]: sends messages.
+//!
+//! - API and state: `handle` has the public methods and `shared` the state behind them. `builder` collects the
+//!   `settings`.
+//! - Sending: `send` is the retry loop, which takes an `outgoing` request and returns a `receipt`. `fast_path` handles
+//!   the common case of a single attempt, with the queues and connections cached in `destinations`.
+//! - Choosing a queue: `queue_choice` goes round-robin, `keyed` maps a key to a queue, and `hung_brokers` avoids
+//!   brokers that do not answer.
+//! - Batches: `batch` encodes one. `batcher` collects messages automatically in `open_batches`, within the limits in
+//!   `batching`. `keyed_batcher` does so in `pending_queues`, which keep each key's order.
+//! - Other kinds of send: `oneway`, `request_reply` and `transaction`.
+//! - Rate limits: `quota` resends what a broker has throttled, and `quota_waiters` keeps those sends in order.
+//! - Helpers: `dedup` supports the brokers' deduplication, `delay_level` validates delay levels, `unique_key` is a
+//!   message's id, and `contained_hook` catches panics in the application's send hook.
 
 mod batch;
 mod batcher;

@@ -15,17 +15,17 @@ impl ProducerState {
         let timeout = self.settings.timeout;
         let deadline = Instant::now() + timeout;
         let remaining = || deadline.saturating_duration_since(Instant::now());
-        let _permit = self.acquire_permit(timeout).await?;
+        let _in_flight_permit = self.acquire_permit(timeout).await?;
         // This function may complete without ever yielding, so a loop of one-way sends could starve the connection's
         // writer task.
         tokio::task::coop::consume_budget().await;
-        let route = self.route_until(&outgoing.topic, deadline).await?;
+        let route = self.route_with_deadline(&outgoing.topic, deadline).await?;
         // A message with a deduplication id may be bound to one broker, and then cannot fail over.
         let dedup_queue = self.dedup_queue(&route, outgoing, deadline).await?;
         let target = dedup_queue
             .as_ref()
             .map_or(SendTarget::Any, SendTarget::Queue);
-        let mut retries = self.settings.retries;
+        let mut retries_left = self.settings.retries;
         let mut last_broker = None;
         loop {
             let queue = self.choose_queue(&route, &outgoing.topic, &target, last_broker)?;
@@ -34,17 +34,22 @@ impl ProducerState {
                 .master(&outgoing.topic, &queue.broker_name)
                 .await?;
             let can_fail_over = dedup_queue.is_none()
-                && retries > 0
+                && retries_left > 0
                 && self
                     .hung_brokers
                     .has_alternative(&route.writable, &queue.broker_name);
-            let limit = self
+            let attempt_timeout = self
                 .attempt_timeout(can_fail_over, timeout)
                 .min(remaining());
             let attempt = self.attempt_oneway(outgoing, queue, &addr);
-            // `prepare_within` applies the timeout, and reports it as an `Error::Call`.
-            match self.prepare_within(limit, queue, &addr, attempt).await {
-                Err(Error::Call(_)) if retries > 0 && remaining() > INITIAL_BACKOFF => retries -= 1,
+            // A timeout is reported as a failure to connect (`Error::Call`), so it is retried too.
+            match self
+                .run_step_with_timeout(attempt_timeout, queue, &addr, attempt)
+                .await
+            {
+                Err(Error::Call(_)) if retries_left > 0 && remaining() > INITIAL_BACKOFF => {
+                    retries_left -= 1
+                }
                 result => return result,
             }
             // The first retry, which may go to another broker, needs no pause.
@@ -54,6 +59,8 @@ impl ProducerState {
         }
     }
 
+    /// Checks that the broker supports the message's delay, runs the application's pre-send hooks, and queues the
+    /// request on the connection to `addr`.
     async fn attempt_oneway(
         &self,
         outgoing: &Outgoing,

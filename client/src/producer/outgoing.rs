@@ -10,7 +10,9 @@ pub(crate) struct Outgoing {
     pub(crate) topic: String,
     /// The request code.
     pub(crate) code: i32,
+    /// RocketMQ's system flag bits, such as those for compression and transactions.
     pub(crate) sys_flag: i32,
+    /// An application-defined value that the broker does not interpret.
     pub(crate) flag: i32,
     pub(crate) properties: PropertiesBuf,
     pub(crate) body: Bytes,
@@ -22,6 +24,7 @@ pub(crate) struct Outgoing {
     /// Whether the message has a delivery time, and so needs a broker that supports timers.
     pub(crate) is_timed: bool,
     pub(crate) is_batch: bool,
+    /// How many times the message has been redelivered.
     pub(crate) reconsume_times: i32,
     pub(crate) max_reconsume_times: Option<i32>,
     /// The creation time to report. If `None`, each attempt uses the current time.
@@ -30,6 +33,7 @@ pub(crate) struct Outgoing {
 
 /// How a send chooses its queue.
 pub(crate) enum SendTarget<'a> {
+    /// The producer chooses among the topic's writable queues.
     Any,
     Queue(&'a MessageQueue),
     /// The queue at the index that this function returns.

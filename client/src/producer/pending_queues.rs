@@ -1,5 +1,5 @@
-//! The data structures of `Producer::send_keyed_batched`. Each destination queue has a *pending queue* of messages that
-//! wait, in order, to be sent in a batch.
+//! The buffers of `Producer::send_keyed_batched`, which chooses a message's queue by its key and sends in batches. Each
+//! destination queue has a *pending queue* of messages that wait, in order, to be sent.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) struct PendingQueues {
     pub(super) admission_locks: DashMap<String, Arc<tokio::sync::Mutex<()>>>,
     /// Limits the total number of pending messages.
     pub(super) capacity: Arc<Semaphore>,
-    /// An entry exists while the task that sends its batches is running.
+    /// The pending queue of each destination. An entry exists only while the task that sends its batches is running.
     pub(super) by_queue: Mutex<HashMap<MessageQueue, PendingQueue>>,
 }
 
@@ -36,8 +36,10 @@ pub(super) struct PendingQueue {
 
 /// The caller that waits for a pending message's receipt.
 pub(super) struct SendWaiter {
+    /// The key by which the destination queue was chosen.
     pub(super) key: String,
     pub(super) enqueued_at: Instant,
     pub(super) result_sender: oneshot::Sender<Result<SendReceipt>>,
+    /// The message's share of `PendingQueues::capacity`, released on drop.
     pub(super) _permit: OwnedSemaphorePermit,
 }

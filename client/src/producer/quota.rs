@@ -1,12 +1,13 @@
-//! Waits when a broker refuses a send because of a quota, and sends it again.
+//! Producer-side handling of quotas (a broker's rate limits): when a broker refuses a send as over quota, the producer
+//! waits and sends it again.
 //!
 //! Refused sends enter a wait queue, and later sends queue behind them. After the broker's retry-after time, the oldest
 //! send is retried alone. Each answer that is not a refusal allows one more send in flight, like TCP's slow start, so
 //! the broker is not flooded with sends that it must refuse.
 //!
-//! Sends to a specific message queue always use a wait queue, because they must keep their order. A send that starts
-//! while another is in flight carries `FLAG_FOLLOWS`, so that the broker does not store it after refusing an earlier
-//! send.
+//! *Ordered* sends, those to a specific message queue, always go through a wait queue, because they must keep their
+//! order. An ordered send that starts while another is in flight carries the request flag `FLAG_FOLLOWS`. The flag
+//! tells the broker not to store this send if it has refused the earlier one.
 
 use std::time::Duration;
 
@@ -39,25 +40,26 @@ fn retry_after(answer: &Command) -> Option<Duration> {
 }
 
 impl ProducerState {
-    /// Makes one attempt of a send, repeating it after quota refusals. Returns such a refusal only if the deadline is
-    /// near.
+    /// Sends a request to the broker at `addr`, and repeats it after each quota refusal. If the quota still refuses
+    /// shortly before `deadline`, returns the last refusal as an `Ok` answer. `attempt_timeout` limits each single
+    /// request.
     pub(super) async fn call_within_quota(
         &self,
         addr: &str,
-        request: impl Fn() -> Command,
+        build_request: impl Fn() -> Command,
         queue: &MessageQueue,
         is_ordered: bool,
         deadline: Instant,
         attempt_timeout: Duration,
     ) -> Result<Command, CallError> {
         let remaining = || deadline.saturating_duration_since(Instant::now());
-        let call = |flag| {
-            let mut request = request();
+        let send_with_flag = |ordering_flag| {
+            let mut request = build_request();
             if is_ordered {
-                request.flag |= flag;
+                request.flag |= ordering_flag;
             }
-            let time = remaining().min(attempt_timeout);
-            self.core.remoting.call(addr, request, time)
+            let timeout = remaining().min(attempt_timeout);
+            self.core.remoting.call(addr, request, timeout)
         };
         let wait_queues = &self.quota_wait_queues;
         let give_up_at = deadline - DEADLINE_MARGIN.min(remaining() / 4);
@@ -67,11 +69,11 @@ impl ProducerState {
         loop {
             let answer = match &mut waiter {
                 Some(waiter) => match waiter.wait_until_allowed(give_up_at).await {
-                    // `flag` is the request's ordering flag, such as `FLAG_FOLLOWS`, or 0 for none.
-                    Ok(flag) => waiter.call(call(flag)).await?,
+                    // The flag is `FLAG_FOLLOWS` or the like, or 0 for none.
+                    Ok(ordering_flag) => waiter.call(send_with_flag(ordering_flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },
-                None => call(0).await?,
+                None => send_with_flag(0).await?,
             };
             let Some(wait) = retry_after(&answer) else {
                 return Ok(answer);

@@ -64,7 +64,7 @@ impl Outgoing {
             sys_flag |= sys_flag::message::TRANSACTION_PREPARED;
         }
         let mut body = message.body.clone();
-        if body.len() >= settings.compress_from {
+        if body.len() >= settings.compression_threshold {
             match settings
                 .compression
                 .compress(&body, settings.compression_level)
@@ -359,7 +359,9 @@ impl ProducerState {
         attempts: &mut SendAttempts,
     ) -> Result<SendReceipt> {
         attempts.total_attempts += 1;
-        let route = self.route_until(&outgoing.topic, attempts.deadline).await?;
+        let route = self
+            .route_with_deadline(&outgoing.topic, attempts.deadline)
+            .await?;
         let last_broker = attempts.brokers.last().map(String::as_str);
         // Deduplication may dictate the queue: that of an earlier attempt, or one at the broker responsible for the
         // deduplication id.
@@ -406,7 +408,7 @@ impl ProducerState {
             self.attempt_timeout(can_fail_over, attempts.deadline - attempts.started);
         if outgoing.needs_delay_check() {
             let check = Box::pin(self.check_delay_level(&addr, outgoing));
-            self.prepare_within(
+            self.run_step_with_timeout(
                 attempt_timeout.min(attempts.remaining()),
                 queue,
                 &addr,
@@ -545,7 +547,11 @@ impl ProducerState {
     }
 
     /// As [`route`](Self::route), with a deadline. No timer is created if the route is cached.
-    pub(super) async fn route_until(&self, topic: &str, deadline: Instant) -> Result<Arc<Route>> {
+    pub(super) async fn route_with_deadline(
+        &self,
+        topic: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Route>> {
         match self.core.routes.get(topic) {
             Some(route) if !route.writable.is_empty() && self.topics.contains_key(topic) => {
                 Ok(route)
