@@ -20,7 +20,7 @@ impl ByteCount {
         self.0.total.load(Ordering::Relaxed)
     }
 
-    /// The highest sum since the last call.
+    /// Returns the highest total since the last call, and resets the peak to the current total.
     pub fn take_peak(&self) -> usize {
         self.0.peak.swap(self.get(), Ordering::Relaxed)
     }

@@ -1,9 +1,11 @@
-//! Released names and functions that newer ones have replaced. They stay so that programs written against a release compile.
+//! Backward compatibility: aliases and wrappers for public items that were renamed or replaced, so that programs
+//! written against an earlier release still compile.
 
 #[cfg(feature = "http")]
 pub use crate::http::HttpAcceptor as Entrance;
 
-/// Released names for [`crate::internal::UnidentifiedConnections`] and its token.
+/// The former names of [`crate::internal::UnidentifiedConnections`], which limits the connections that have not sent a
+/// request yet, and of its eviction token.
 pub mod strangers {
     pub use crate::unidentified::{
         EvictionToken as Stranger, UnidentifiedConnections as Strangers,

@@ -1,4 +1,5 @@
-//! Not for users: what our own crates share. It may change in any release.
+//! Utilities that this crate exports only for mini-MQ's other crates: re-exports from private modules, and two disk I/O
+//! helpers. They are not part of the stable API, and may change in any release.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -12,7 +13,7 @@ pub use crate::private_folder::create_private_folder;
 pub use crate::ticks::{TicksGuard, blocking_ticks};
 pub use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
-/// Whether the disk is full, or a quota is used up.
+/// Whether the error means that the disk is full or a disk quota is used up.
 pub fn lacks_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -20,7 +21,8 @@ pub fn lacks_space(error: &io::Error) -> bool {
     )
 }
 
-/// Reads from the disk itself, bypassing the page cache. Returns `None` if the system or the file system cannot do that.
+/// Reads from the disk itself, bypassing the page cache. Returns the number of bytes read, or `None` if the operating
+/// system or the file system does not support such reads.
 pub fn read_uncached(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
     crate::system::read_uncached(file, buffer, offset)
 }

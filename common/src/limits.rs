@@ -1,4 +1,4 @@
-//! Limits that the operating system sets for a process.
+//! Raises the operating system's limit on the number of files that this process may open.
 
 use std::io;
 

@@ -29,7 +29,7 @@ impl TemporaryFolder {
             .map(Self)
     }
 
-    /// Its path.
+    /// The folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.0.path()

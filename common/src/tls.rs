@@ -1,4 +1,8 @@
-//! The configuration keys for a server's outgoing TLS connections, and the validation of all its `tls.` keys.
+//! The configuration keys for a server's outgoing TLS connections, the validation of all its `tls.` keys, and a health
+//! check for an expired certificate.
+//!
+//! `config!` declares each key as `field: Type = default, "key name"`; `secret` hides the value in listings. A
+//! `Section` is a struct of such keys, and a *role* is a kind of server, such as broker or name server.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -35,32 +39,32 @@ pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> 
     move |key| values.get(key).cloned()
 }
 
-/// A health message if the server's certificate has expired and certificate verification is configured. By default no
-/// peer verifies certificates.
+/// Returns a problem description for health reports if the server's certificate has expired. Returns `None` if
+/// certificate verification is off (the default), because an expired certificate then still works.
 #[cfg(feature = "monitoring")]
 pub fn trouble(keys: &impl Section) -> Option<String> {
     let value = values(keys);
-    let checks = ["tls.server.authClient", "tls.client.authServer"];
-    let is_checked = checks
+    let verification_keys = ["tls.server.authClient", "tls.client.authServer"];
+    let verifies_certificates = verification_keys
         .iter()
         .any(|key| value(key).as_deref() == Some("true"));
-    is_checked.then(|| minimq_remoting::ServerTls::from_keys(value).expired())?
+    verifies_certificates.then(|| minimq_remoting::ServerTls::from_keys(value).expired())?
 }
 
 /// Rejects invalid values, and combinations that are less secure than they look.
 ///
 /// # Errors
-/// The key to change.
+/// Names the key that must be changed, and its expected value.
 pub fn check(keys: &impl Section) -> Result<(), Invalid> {
     const CLIENT_AUTH: &str = "tls.server.need.client.auth";
     let value = values(keys);
     let has_value = |key, word| value(key).as_deref() == Some(word);
-    for (key, words) in [
+    for (key, allowed_values) in [
         ("tls.server.mode", ["disabled", "permissive", "enforcing"]),
         (CLIENT_AUTH, ["none", "optional", "require"]),
     ] {
-        if !words.iter().any(|word| has_value(key, *word)) {
-            return Err(Invalid::new(key, words.join(" or ")));
+        if !allowed_values.iter().any(|word| has_value(key, *word)) {
+            return Err(Invalid::new(key, allowed_values.join(" or ")));
         }
     }
     if has_value("tls.test.mode.enable", "true")

@@ -1,5 +1,5 @@
-//! Limits the accepted connections that have not yet sent a request or handshake, by evicting the oldest. This keeps
-//! idle connections from exhausting a port.
+//! Limits the *unidentified* connections of a listener: those that were accepted, but have not yet sent a request or
+//! handshake. Evicting the oldest keeps silent connections from using up the server's capacity.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -20,6 +20,7 @@ impl UnidentifiedConnections {
     /// Registers a connection. At the limit, cancels the token of the oldest. A real client sends its request at once,
     /// so idle connections cannot lock it out.
     pub fn add(&mut self) -> EvictionToken {
+        // Forget the connections that have dropped their token, because they have identified themselves or closed.
         self.0.retain(|other| other.strong_count() > 0);
         if self.0.len() >= MAX_UNIDENTIFIED
             && let Some(oldest) = self.0.pop_front().and_then(|oldest| oldest.upgrade())

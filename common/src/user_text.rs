@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 /// The byte order mark that Windows programs put before UTF-8.
 const BYTE_ORDER_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 /// Limit of UTF-16 input in [`reader`], which converts all of it at once.
-const MAX_UTF_16: u64 = 256 << 20;
+const MAX_UTF_16_BYTES: u64 = 256 << 20;
 
 /// A text that is neither UTF-8 nor UTF-16.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,10 +60,10 @@ pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     let start = input.fill_buf()?;
     if detect_utf_16(start).is_some() {
         let mut bytes = Vec::new();
-        input.take(MAX_UTF_16 + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > MAX_UTF_16 {
+        input.take(MAX_UTF_16_BYTES + 1).read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > MAX_UTF_16_BYTES {
             return Err(io::Error::other(format!(
-                "UTF-16 text of more than {MAX_UTF_16} bytes: convert it to UTF-8 first"
+                "UTF-16 text of more than {MAX_UTF_16_BYTES} bytes: convert it to UTF-8 first"
             )));
         }
         return Ok(Box::new(Cursor::new(decode(&bytes).into_owned())));

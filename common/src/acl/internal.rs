@@ -1,4 +1,5 @@
-//! Not for users: the parts of access control that our own crates share. They may change in any release.
+//! Re-exports the parts of access control that other mini-MQ crates need: users and their files, the rights that each
+//! request requires, permission checks and auditing. This is not public API, and may change in any release.
 
 pub use super::audit::{AuditedChange, audit_change_via};
 pub use super::catalog::CatalogUsers;

@@ -1,6 +1,7 @@
-//! Reads the service accounts with which the servers of a `minimq node` sign their requests. The accounts are derived
-//! from the cluster's secret key and kept apart from the ordinary users, so that a new key works even if nobody can
-//! change the users any more.
+//! Reads the service accounts with which servers sign their requests to each other, in a cluster that is run with the
+//! command `minimq node`. The accounts are derived from the cluster's secret key. They have a file of their own, apart
+//! from the ordinary users, so that a new key takes effect even when no working account is left with which to edit the
+//! users.
 
 use std::path::Path;
 
@@ -10,7 +11,8 @@ use super::files::AclFileError;
 use super::users::Users;
 use crate::properties_file::PropertiesFile;
 
-/// The file with a line `NAME=SECRET` for each account. It lies beside `users.json`, and is read only at a start.
+/// The file with a line `NAME=SECRET` for each account. It is in the folder of `users.json`, and is read only at
+/// startup.
 pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
 
 /// Reads the service accounts in the folder of `users_file`, as Super users (administrators). Only a `minimq node` has
@@ -33,6 +35,7 @@ pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileEr
         user.username = entry.key.to_owned();
         user.password = Some(entry.value.to_owned());
         user.user_type = Some("Super".to_owned());
+        // `true`: act with the rights of a Super user.
         users.create(&user, true).map_err(|error| invalid(&error))?;
     }
     Ok(users)

@@ -1,4 +1,4 @@
-//! Escapes users' text in log lines, so that each event stays one line.
+//! Escapes control characters in `tracing` output, so that untrusted text cannot split or forge a log line.
 
 use std::fmt;
 
@@ -10,8 +10,10 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::escape::{escape_line, escape_lines};
 
-/// Escapes the output of another formatter. For text logs, wrap the field formatter, so that the level keeps its ANSI
-/// colour. For JSON logs, wrap the event formatter, which by itself escapes only characters below U+0020.
+/// Wraps a formatter and escapes its output.
+///
+/// For text logs, wrap only the field formatter: escaping the whole event would destroy the ANSI colour of the level.
+/// For JSON logs, wrap the event formatter, because its own escaping misses control characters above U+001F.
 pub(super) struct Escaped<F>(pub(super) F);
 
 impl<'w, F: for<'a> FormatFields<'a>> FormatFields<'w> for Escaped<F> {
@@ -37,6 +39,7 @@ where
         let mut line = String::new();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
+        // Unlike `escape_line`, `escape_lines` keeps line feeds, such as the one that ends the event.
         writer.write_str(&escape_lines(&line))
     }
 }

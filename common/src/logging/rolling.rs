@@ -15,7 +15,7 @@ pub(super) struct SizeRollingFile {
 }
 
 impl SizeRollingFile {
-    /// Continues the newest existing file.
+    /// Opens `PREFIX.log` for appending, and creates it if needed.
     pub(super) fn open(
         folder: &Path,
         prefix: &str,
@@ -55,7 +55,8 @@ impl Write for SizeRollingFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let length = line.len() as u64;
         if self.size > 0 && self.size + length > self.max_size {
-            // If renaming fails, continue the same file: a file that is too long is better than none.
+            // If rolling fails, keep writing to the same file rather than lose lines. Resetting `size` postpones the
+            // next attempt by another `max_size` bytes.
             if self.roll().is_err() {
                 self.size = 0;
             }
