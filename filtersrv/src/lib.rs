@@ -1,15 +1,20 @@
-//! The filter server. It runs beside a broker and accepts WebAssembly filters from consumers. It pulls messages from
-//! the broker for them, and returns those that their filter keeps, byte for byte. It stores nothing on disk: after a
-//! restart, consumers upload their filters again.
+//! The filter server, a process that runs beside a broker. Consumers upload WebAssembly filters to it and send it their
+//! pull requests. It fetches the messages from the broker, and returns, unchanged, those that the consumer's filter
+//! accepts. It stores nothing on disk: after a restart, consumers upload their filters again.
 //!
-//! To read the code, begin with `server`, which starts and stops everything, and `handler`, which receives requests.
+//! To read the code, begin with `server`, which starts and stops everything, and `handler`, which dispatches requests.
+//! Their shared state is in `state`.
 //!
-//! * Uploads continue in `upload` and `compiler`.
-//! * Pulls continue in `pull`, `filter_registry` (chooses the filter) and `batch` (runs it).
-//! * `registration` registers this server with the broker.
-//! * `deployed` evaluates messages for the broker, with filters that an operator has deployed.
-//! * `repository` fetches modules over HTTP.
-//! * `config` has the configuration keys, and `run` is the program `mqfiltersrv`.
+//! * Uploads: `upload` accepts a module, and `compiler` compiles it. Alternatively, `repository` fetches modules over
+//!   HTTP.
+//! * Pulls: `pull` serves them, `flow` limits them, `filter_registry` chooses the filter, and `batch` runs it.
+//! * Filters: `active_filter` is a filter's run-time state, and `evaluator` is the common interface of WebAssembly and
+//!   expression filters.
+//! * Filters that an operator has deployed at the broker: `loaded` holds them, and `deployed` runs them at the broker's
+//!   request.
+//! * Monitoring: `statistics` and `metrics`.
+//! * Startup: `command_line` is the program `mqfiltersrv`, `config` has the configuration keys, and `registration`
+//!   registers this server with the broker.
 //!
 //! The crate `minimq_filter_engine` validates and sandboxes the modules.
 #![forbid(unsafe_code)]

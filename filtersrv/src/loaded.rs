@@ -1,5 +1,6 @@
-//! The table of deployed filters that the broker has loaded into this filter server. Each entry belongs to
-//! an *attachment*: an operator's binding of a filter to a topic and a consumer group.
+//! The table of message filters that the broker has loaded into this filter server. Each entry belongs to
+//! an *attachment*: an operator's binding of a filter to a topic and a consumer group. That topic and group are the
+//! filter's `key`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,9 +25,9 @@ struct Entry {
 pub(crate) struct LoadedFilters(Mutex<HashMap<i64, Entry>>);
 
 impl LoadedFilters {
-    /// Adds a filter, and drops the others of the same topic and group except the most recently used. The broker keeps
-    /// using that one until it switches to the new attachment.
-    pub(crate) fn insert(&self, id: i64, filter: Arc<ActiveFilter>) {
+    /// Adds a filter, and drops the earlier filters of the same topic and group. The most recently used of them is
+    /// kept, because the broker goes on using it until it has switched to the new attachment.
+    pub(crate) fn insert(&self, attachment_id: i64, filter: Arc<ActiveFilter>) {
         let mut entries = self.0.lock();
         let earlier = entries
             .values()
@@ -37,7 +38,7 @@ impl LoadedFilters {
         });
         let (loaded_at, last_used) = (Instant::now(), None);
         entries.insert(
-            id,
+            attachment_id,
             Entry {
                 filter,
                 loaded_at,
@@ -46,19 +47,21 @@ impl LoadedFilters {
         );
     }
 
-    pub(crate) fn get_and_touch(&self, id: i64) -> Option<Arc<ActiveFilter>> {
+    pub(crate) fn get_and_touch(&self, attachment_id: i64) -> Option<Arc<ActiveFilter>> {
         let mut entries = self.0.lock();
-        let entry = entries.get_mut(&id)?;
+        let entry = entries.get_mut(&attachment_id)?;
         entry.last_used = Some(Instant::now());
         Some(entry.filter.clone())
     }
 
-    pub(crate) fn expire(&self, expiry: Duration) {
-        let is_used = |entry: &Entry| entry.last_used.unwrap_or(entry.loaded_at).elapsed() < expiry;
-        self.0.lock().retain(|_, entry| is_used(entry));
+    pub(crate) fn remove_idle(&self, max_idle: Duration) {
+        let is_recent =
+            |entry: &Entry| entry.last_used.unwrap_or(entry.loaded_at).elapsed() < max_idle;
+        self.0.lock().retain(|_, entry| is_recent(entry));
     }
 
-    /// For each topic and group, the newest filter if it is in use.
+    /// For each topic and group, takes the filter that was last used or loaded, and returns it if it has evaluated
+    /// messages within `IN_USE_WINDOW`.
     pub(crate) fn in_use(&self) -> Vec<Arc<ActiveFilter>> {
         let entries = self.0.lock();
         let mut all = Vec::from_iter(entries.values());

@@ -212,7 +212,7 @@ impl State {
         let period = (expiry / 4).clamp(Duration::from_millis(25), Duration::from_secs(15));
         loop {
             tokio::time::sleep(period).await;
-            self.deployed.expire(expiry);
+            self.deployed.remove_idle(expiry);
             for filter in self.registry.lock().expire(expiry, Instant::now()) {
                 tracing::info!(key = %filter.key, class = %filter.class_name, hash = %filter.hash(), "filter unused, forgotten");
             }

@@ -1,5 +1,8 @@
-//! The state shared by the request handlers and background tasks of a filter server. In *repository mode*, the server
-//! fetches filter modules over HTTP by class name, instead of accepting uploads.
+//! The state shared by the request handlers and background tasks of a filter server, which pulls messages from its
+//! broker for consumers and filters them with WebAssembly modules.
+//!
+//! Consumers normally upload their modules. In *repository mode*, a consumer only registers a name (the "class name" in
+//! RocketMQ's protocol), and the server downloads that module over HTTP.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,51 +28,55 @@ use crate::registration::Registration;
 pub(crate) struct State {
     pub(crate) config: Arc<FiltersrvConfig>,
     pub(crate) access: Option<Arc<AccessControl>>,
+    /// The WebAssembly runtime, with its cache of compiled filters.
     pub(crate) engine: Engine,
+    /// The queue of the background threads that compile modules.
     pub(crate) compiler: Compiler,
     /// The filters that consumers have uploaded, or whose names they have given for a download from the repository.
     pub(crate) registry: Mutex<FilterRegistry>,
     /// The filters that an operator has deployed at the broker, which has sent them to this server.
     pub(crate) deployed: LoadedFilters,
-    /// Wakes pulls that wait for an upload.
+    /// Wakes the pulls that wait for their group's filter to be uploaded.
     pub(crate) uploaded: Notify,
     /// Limits the bytes of all unfinished uploads.
     pub(crate) upload_permits: Arc<Semaphore>,
+    /// Runs filters on batches of messages.
     pub(crate) batches: BatchRunner,
+    /// Counts the pulls in flight and their bytes.
     pub(crate) flow: Arc<FlowControl>,
     /// Sends pulls to the broker.
     pub(crate) client: Client,
     /// This server's registration with its broker.
     pub(crate) registration: Arc<Registration>,
-    /// In repository mode: wakes the fetching task when a new name was registered.
+    /// In repository mode: wakes the download task when a consumer registers a new class name.
     pub(crate) class_registered: Notify,
     /// Cancelled when open pulls must end.
     pub(crate) stop: CancellationToken,
 }
 
 impl State {
-    /// In repository mode: whether a group waits for its filter.
+    /// In repository mode: whether the filter for `key` still has to be downloaded.
     pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.registry.lock().lacks_filter(key)
     }
 
     /// The statistics of all filters.
     pub(crate) fn statistics(&self) -> FilterServerStats {
-        let mut list = self.registry.lock().list();
+        let mut filters = self.registry.lock().list();
         // Each filter comes with the number of consumers that have uploaded it. A deployed filter has none.
-        list.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
+        filters.extend(self.deployed.in_use().into_iter().map(|filter| (filter, 0)));
         let now = Instant::now();
-        let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
+        let saturating_i64 = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         FilterServerStats {
             broker_addr: self.config.connect_which_broker.clone(),
             broker_name: self.registration.broker().map(|broker| broker.name),
-            filters: list
+            filters: filters
                 .iter()
                 .map(|(filter, uploaders)| filter.stats(*uploaders, now))
                 .collect(),
-            instance_memory: number(self.engine.instance_memory()),
-            instances: number(self.engine.instances()),
-            pulls: number(self.flow.pulls()),
+            instance_memory: saturating_i64(self.engine.instance_memory()),
+            instances: saturating_i64(self.engine.instances()),
+            pulls: saturating_i64(self.flow.pulls()),
         }
     }
 }
