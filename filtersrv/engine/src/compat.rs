@@ -1,4 +1,4 @@
-//! Released functions that newer ones have replaced. They stay so that programs written against a release compile.
+//! Older public functions of the WebAssembly filter engine, kept for backward compatibility.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use crate::filter::Filter;
 use crate::instance::Instance;
 
 impl Filter {
-    /// Like [`Filter::instantiate_in`] without a `Deployment`: for a filter that a consumer has uploaded, which has no
-    /// parameters.
+    /// Creates a runnable instance of a filter that has no parameters, such as one uploaded by a consumer. Equivalent
+    /// to [`Filter::instantiate_in`] with `None` for the `Deployment`, which would supply the parameters.
     pub fn instantiate(
         self: &Arc<Self>,
         context: FilterContext,

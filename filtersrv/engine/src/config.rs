@@ -7,8 +7,8 @@ use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
 /// Limits of an engine. Sizes in bytes.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// Largest module in binary form. Also limits the effort to compile it: about one instruction for each byte,
-    /// including the values that calls and branches pass.
+    /// The maximum size of a module's binary. The same number also bounds compilation work: a module may have about
+    /// this many instructions, where the values passed by calls and branches count too.
     pub max_module_size: usize,
     /// The maximum number of functions in a module.
     pub max_functions: usize,
@@ -17,18 +17,19 @@ pub struct EngineConfig {
     /// The maximum memory of an instance. The limit grows by this amount for every 256 KiB of the message body that the
     /// filter reads.
     pub max_memory: usize,
-    /// Largest table of an instance.
+    /// The maximum number of elements in an instance's WebAssembly table.
     pub max_table_elements: usize,
     /// The maximum number of live instances.
     pub max_instances: usize,
-    /// Largest sum of all instances' memories.
+    /// The maximum memory of all instances together.
     pub max_total_memory: usize,
-    /// Largest body after decompression.
+    /// The maximum size of a message body after decompression.
     pub max_body_size: usize,
     /// The CPU time that a filter may use for one message. The limit grows by this amount for every 64 KiB of the body
     /// that the filter reads. Decompressing the body does not count.
     pub message_timeout: Duration,
-    /// Processor time that the start function, `_initialize` and `init` may use together.
+    /// The total CPU time for initialising an instance: the module's WebAssembly start function, and its exported
+    /// functions `_initialize` and `init`.
     pub start_timeout: Duration,
 }
 

@@ -23,7 +23,8 @@ pub enum InstanceError {
     /// The limit of instances is reached.
     #[error("{0} filter instances run already, that is the limit (maxFilterInstances)")]
     TooMany(usize),
-    /// The start function, `_initialize` or `init` failed, or the memory does not fit.
+    /// The module's WebAssembly start function or one of its exported initializers (`_initialize`, `init`) failed, or
+    /// its memory would exceed the limit.
     #[error("{0}")]
     Start(Failure),
 }
@@ -32,10 +33,10 @@ pub enum InstanceError {
 /// replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The filter returned an error of its own.
+    /// The filter (the WebAssembly guest) returned this error code.
     #[error("the filter answered {}", describe_code(*.0))]
     Guest(i32),
-    /// The filter exceeded the time for a message or for its start.
+    /// The filter exceeded this time limit while starting or while processing a message.
     #[error("the filter took longer than {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The filter called `abort`, or panicked, with this text.

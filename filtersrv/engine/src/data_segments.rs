@@ -5,31 +5,34 @@ use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
 
 /// Modules with fewer segments are left unchanged.
 const MIN_SEGMENTS: u32 = 100;
-const DATA_SECTION: u8 = 11;
+const DATA_SECTION_ID: u8 = 11;
 /// The start of a data section: one segment, active, at `i32.const 0`.
 const ONE_SEGMENT_AT_ZERO: [u8; 5] = [1, 0, 0x41, 0, 0x0b];
 
-/// An equivalent of a valid module, with one data segment. `None` if the module should stay as it is.
+/// Rewrites `module`, which must be valid, into an equivalent module with one data segment. Returns `None` if merging
+/// is not worthwhile or not safe.
 pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
     let mut section_start = 0;
     for payload in Parser::new(0).parse_all(module) {
         match payload.ok()? {
-            // Only with this section may code refer to a segment by its number.
+            // A module with this section may refer to segments by index, and merging would break those references.
             Payload::DataCountSection { .. } => return None,
             Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS => {
-                let rest = module.get(segments.range().end..)?;
-                // The gaps between the segments must not turn a small module into a large one.
+                let later_sections = module.get(segments.range().end..)?;
+                // The gaps between segments are filled with zeros. Limit the size, so that a small module cannot become
+                // huge.
                 let image = memory_image(segments, 2 * module.len())?;
                 let mut section = ONE_SEGMENT_AT_ZERO.to_vec();
                 append_with_length(&mut section, &image);
-                let mut joined = module.get(..section_start)?.to_vec();
-                joined.push(DATA_SECTION);
-                append_with_length(&mut joined, &section);
-                joined.extend_from_slice(rest);
-                return Some(joined);
+                let mut merged = module.get(..section_start)?.to_vec();
+                merged.push(DATA_SECTION_ID);
+                append_with_length(&mut merged, &section);
+                merged.extend_from_slice(later_sections);
+                return Some(merged);
             }
             other => {
-                // A section's range excludes its header, so the next section starts where this one ends.
+                // Track where the next section's header starts. The parser's ranges exclude headers, so use the end of
+                // this section.
                 section_start = other
                     .as_section()
                     .map_or(section_start, |(_, range)| range.end)
@@ -39,7 +42,8 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// The start of the memory after all segments are written to it.
+/// The initial contents of linear memory, from address 0 to the end of the highest segment. `None` if that exceeds
+/// `max_len`, or if a segment is passive or has no constant address.
 fn memory_image(segments: DataSectionReader<'_>, max_len: usize) -> Option<Vec<u8>> {
     let mut image = Vec::new();
     for segment in segments {

@@ -17,12 +17,13 @@ const MAX_BUFFERED_LINES: usize = 20;
 pub struct Deployment {
     parameters: BTreeMap<String, String>,
     lines: Mutex<VecDeque<String>>,
-    /// Set only during a test run of the filter. The observer then receives the log lines, instead of `lines` and the
-    /// server's log.
+    /// Set only during a test run of the filter, to record which parameters the filter reads and what it logs. Log
+    /// lines then go to the observer, and not to `Deployment::log` or the server's log.
     pub(crate) observer: Option<Arc<Observer>>,
 }
 
-// Released programs may pass a deployment to `catch_unwind`. Its observer only collects lines and names, which a panic leaves valid.
+// `UnwindSafe` is part of this type's public API, but `observer` prevents the automatic impl. The manual impl is
+// correct: the observer only collects log lines and parameter names, which a panic leaves valid.
 impl std::panic::UnwindSafe for Deployment {}
 
 impl Deployment {

@@ -1,10 +1,12 @@
-//! Attaches the error text that a WebAssembly filter has reported to the engine's error, and sanitizes such text.
+//! Formats the errors that a WebAssembly message filter reports: a negative return value, and optionally a text. The
+//! text is untrusted, so it is sanitized before it is attached to the engine's error.
 
 use std::fmt;
 
 use crate::abi;
 
-/// An error, with the text that the filter gave for it. A wrapper, because the public error types cannot gain a field.
+/// An engine error, with the filter's explanation if it gave one. This is a wrapper because adding a field to the
+/// public error types would break their API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained<E> {
     /// What went wrong.
@@ -27,7 +29,10 @@ impl<E: fmt::Display> fmt::Display for Explained<E> {
     }
 }
 
-/// Describes the negative result of a filter, with the code that its author wrote.
+/// Describes a filter's negative return value, as part of a sentence about the filter ("its own error 7").
+///
+/// A filter returns `NO_CODE` for an error without a code, and `NO_CODE - n` for its author's error code `n`. Any other
+/// value is shown as it is.
 pub(crate) fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),
@@ -41,9 +46,9 @@ pub(crate) fn describe_code(code: i32) -> String {
 /// Converts text from a filter into a single line of bounded length that is safe in a log, a terminal and a message
 /// property.
 pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
-    let start = bytes.get(..abi::MAX_TEXT).unwrap_or(bytes);
-    let mut line = String::from_utf8_lossy(start).replace(controls_layout, " ");
-    // Replacing invalid bytes makes a text longer.
+    let prefix = bytes.get(..abi::MAX_TEXT).unwrap_or(bytes);
+    let mut line = String::from_utf8_lossy(prefix).replace(is_layout_control, " ");
+    // Either the input was too long, or replacing invalid UTF-8 has made the line too long.
     if bytes.len().max(line.len()) > abi::MAX_TEXT {
         line.truncate(line.floor_char_boundary(abi::MAX_TEXT - '…'.len_utf8()));
         line.push('…');
@@ -51,7 +56,7 @@ pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
     line
 }
 
-/// Control characters, and Unicode's line separators and changes of direction.
-fn controls_layout(character: char) -> bool {
+/// True for control characters, Unicode line separators and bidirectional text controls.
+fn is_layout_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -151,8 +151,8 @@ impl Host {
 
     /// Flushes printed output and forgets the message. Called after initialization and after each message.
     pub(crate) fn end_call(&mut self) {
-        self.end_line(Stream::Output);
-        self.end_line(Stream::Error);
+        self.end_line(Stream::Stdout);
+        self.end_line(Stream::Stderr);
         self.message = None;
         self.properties.reset();
         self.decompressed_body = None;

@@ -16,7 +16,8 @@ use crate::instance::{Batch, Instance};
 pub use crate::observer::{LogLine, Observer};
 use crate::{abi, module};
 
-/// Checks an upload without compiling it, and without the limits that a server may raise.
+/// Validates an uploaded WebAssembly module without compiling it. Size limits are not checked, because each server can
+/// configure its own.
 pub fn check(upload: &[u8]) -> Result<(), CompileError> {
     const UNLIMITED: usize = u32::MAX as usize;
     let config = EngineConfig {
@@ -37,7 +38,9 @@ pub fn reads_bodies(filter: &Filter) -> bool {
     imports.any(|import| abi::reads_body(import.name()))
 }
 
-/// As [`Filter::instantiate_in`], with the text of the filter's error.
+/// Creates a runnable instance of the filter, like [`Filter::instantiate_in`]. An error also carries the message that
+/// the filter gave for it. `deployment` holds the parameters and log buffer of a filter that an operator has attached
+/// to a group.
 pub fn instantiate(
     filter: &Arc<Filter>,
     context: FilterContext,
@@ -46,7 +49,8 @@ pub fn instantiate(
     Instance::start(filter, context, deployment)
 }
 
-/// As [`Batch::run`], with a second try after a timeout, and with the text of the filter's error.
+/// Returns whether the filter keeps `message`. Unlike [`Batch::run`], retries once after a timeout, and an error also
+/// carries the message that the filter gave for it.
 pub fn run(batch: &mut Batch<'_>, message: &MessageView) -> Result<bool, Explained<Failure>> {
     batch
         .run_with_retry(message)

@@ -20,14 +20,14 @@ pub struct LogLine {
     pub text: String,
 }
 
-/// Watches all instances of one filter.
+/// Collects the log lines and parameter reads of all WebAssembly instances of one filter.
 #[derive(Debug, Default)]
 pub struct Observer(Mutex<Observed>);
 
 #[derive(Debug, Default)]
 struct Observed {
     lines: Vec<LogLine>,
-    /// Includes the lines that were taken or omitted.
+    /// The total number of lines logged, including those drained by `take_lines` or dropped beyond `MAX_LINES`.
     line_count: u64,
     unread_parameters: BTreeSet<String>,
 }

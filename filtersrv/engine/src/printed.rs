@@ -1,5 +1,5 @@
-//! Buffers what a WebAssembly filter writes to standard output and standard error, so that it can be logged line by
-//! line. Language runtimes write one line in many pieces.
+//! Buffers what a WebAssembly message filter writes to standard output and standard error, so that it can be logged
+//! line by line. Buffering is needed because the filter's language runtime may write one line in many pieces.
 
 use crate::abi;
 
@@ -8,31 +8,33 @@ const FATAL_PREFIXES: [&[u8]; 2] = [b"panic: ", b"fatal error: "];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Stream {
-    Output,
-    Error,
+    Stdout,
+    Stderr,
 }
 
 impl Stream {
-    /// The ABI log level for a line written to this stream.
+    /// The log level, as defined by the ABI between host and filter, for a line written to this stream. The special
+    /// level `PANIC_TEXT` makes the host report the line as the cause if the filter then traps.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
-            Self::Output => abi::INFO,
-            Self::Error if FATAL_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) => {
+            Self::Stdout => abi::INFO,
+            Self::Stderr if FATAL_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) => {
                 abi::PANIC_TEXT
             }
-            Self::Error => abi::WARN,
+            Self::Stderr => abi::WARN,
         }
     }
 }
 
-/// The unfinished line of each stream.
+/// The unfinished line of each stream, indexed by `Stream`.
 #[derive(Default)]
 pub(crate) struct LineBuffers([Vec<u8>; 2]);
 
 impl LineBuffers {
     pub(crate) fn append(&mut self, stream: Stream, bytes: &[u8]) {
         let line = &mut self.0[stream as usize];
-        // Keep one byte more than the limit, so that the line is later marked as truncated.
+        // `MAX_TEXT` is the maximum length of a logged line. Keep one byte more, so that the logging code can tell that
+        // the line was too long and mark it as truncated.
         let room = abi::MAX_TEXT + 1 - line.len();
         line.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
     }

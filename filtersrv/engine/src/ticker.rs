@@ -8,13 +8,13 @@ use std::time::Duration;
 
 /// Length of an epoch.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// After waking, the thread ticks at least this often before it parks again. Waking it for each of many short runs
-/// would cost more than these ticks.
+/// Minimum number of ticks between waking and parking again. Waking the thread for each of many short filter runs would
+/// cost more than these ticks.
 const MIN_TICKS_BEFORE_PARK: u32 = 16;
 
 #[derive(Debug)]
 struct Shared {
-    running: AtomicUsize,
+    active_guards: AtomicUsize,
     stop: AtomicBool,
 }
 
@@ -29,24 +29,26 @@ impl Ticker {
     /// Starts the thread. `tick` must increase the epoch.
     pub(crate) fn start(mut tick: impl FnMut() + Send + 'static) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
-            running: AtomicUsize::new(0),
+            active_guards: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
         });
         let state = shared.clone();
         let handle = thread::Builder::new()
             .name("filter-ticker".to_owned())
             .spawn(move || {
-                let mut ticks = MIN_TICKS_BEFORE_PARK;
+                let mut ticks_since_wake = MIN_TICKS_BEFORE_PARK;
                 while !state.stop.load(Ordering::Acquire) {
-                    if state.running.load(Ordering::Acquire) == 0 && ticks >= MIN_TICKS_BEFORE_PARK
+                    if state.active_guards.load(Ordering::Acquire) == 0
+                        && ticks_since_wake >= MIN_TICKS_BEFORE_PARK
                     {
-                        // Returns at once if a filter has run since the last call.
+                        // No wake-up is lost: `park` returns at once if `keep_ticking` has called `unpark` since the
+                        // previous `park`.
                         thread::park();
-                        ticks = 0;
+                        ticks_since_wake = 0;
                     } else {
                         thread::sleep(TICK);
                         tick();
-                        ticks = ticks.saturating_add(1);
+                        ticks_since_wake = ticks_since_wake.saturating_add(1);
                     }
                 }
             })?;
@@ -56,9 +58,9 @@ impl Ticker {
         })
     }
 
-    /// Keeps the clock running until the result is dropped.
+    /// Keeps the thread ticking until the returned guard is dropped.
     pub(crate) fn keep_ticking(self: &Arc<Self>) -> TickerGuard {
-        if self.shared.running.fetch_add(1, Ordering::AcqRel) == 0 {
+        if self.shared.active_guards.fetch_add(1, Ordering::AcqRel) == 0 {
             self.thread.unpark();
         }
         TickerGuard {
@@ -74,7 +76,7 @@ impl Drop for Ticker {
     }
 }
 
-/// The clock runs as long as this exists.
+/// Held while a filter runs. The thread ticks as long as any guard exists.
 #[derive(Debug)]
 pub(crate) struct TickerGuard {
     ticker: Arc<Ticker>,
@@ -82,7 +84,10 @@ pub(crate) struct TickerGuard {
 
 impl Drop for TickerGuard {
     fn drop(&mut self) {
-        self.ticker.shared.running.fetch_sub(1, Ordering::AcqRel);
+        self.ticker
+            .shared
+            .active_guards
+            .fetch_sub(1, Ordering::AcqRel);
     }
 }
 

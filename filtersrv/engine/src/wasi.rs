@@ -104,8 +104,8 @@ fn poll_oneoff(
 /// number of bytes written.
 fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) -> i32 {
     let stream = match file {
-        1 => Stream::Output,
-        2 => Stream::Error,
+        1 => Stream::Stdout,
+        2 => Stream::Stderr,
         _ => return BAD_FILE,
     };
     with_guest_memory(&mut guest, |memory, host| {
