@@ -1,4 +1,4 @@
-//! Released functions that newer ones have replaced. They stay so that programs written against a release compile.
+//! Older public functions of the web console, kept for backward compatibility. They delegate to their replacements.
 
 use crate::console::Console;
 

@@ -1,4 +1,5 @@
-//! The parts of `mqadmin` that the `minimq` server binary uses. They are not a stable API.
+//! The parts of `mqadmin` that the `minimq` server binary uses: joining the catalog (the cluster-wide store of
+//! settings), reading a password from a file, and starting the web console. They are not a stable API.
 
 use std::net::SocketAddr;
 
@@ -6,7 +7,8 @@ pub use crate::commands::nouns::cluster_catalog::join_catalog;
 pub use crate::connection::credentials::password_in_file;
 use crate::console::Console;
 
-/// As [`Console::start_with`] or [`Console::start_with_login`], on any address.
+/// Starts the web console on the address `bind`, whereas [`Console::start_with`] and [`Console::start_with_login`] take
+/// only a port. `tls` has TLS settings as (key, value) pairs. With `needs_login`, users must log in.
 ///
 /// # Errors
 /// One sentence that says why the console did not start.

@@ -4,23 +4,25 @@
 //! `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read `syntax/command.rs`,
 //! `connection/context.rs` and `commands/nouns/topic.rs`.
 //!
-//! Each module imports only those below it:
+//! Commands come in two styles: noun and verb (`topic create`), or a single word as in RocketMQ (`updateTopic`).
+//!
+//! Each module imports only those below it in this table:
 //!
 //! | module | job |
 //! |---|---|
 //! | `cli` | finds and runs the command, and prints help |
 //! | `console` | the web console |
-//! | `commands` | `nouns` (`topic create`), and the flat commands of `rocketmq` (`updateTopic`) and `minimq` (`backup`) |
+//! | `commands` | noun-verb commands (`nouns`), and single-word ones (`rocketmq`, and our additions in `minimq`) |
 //! | `syntax` | the declaration of a command, and its parser |
 //! | `operations` | the changes to a cluster that commands and the console share |
-//! | `queries` | the reads that they share |
+//! | `queries` | the read-only queries that commands and the console share |
 //! | `connection` | the client, credentials, TLS, and the choice of brokers |
 //! | `options` | shared options and the parsers of their values |
 //! | `output` | reports, tables and formatting |
 //! | `failure` | errors, their wording and their exit statuses |
 //! | `dialect` | the plain words that replace RocketMQ's terms on a terminal |
 #![forbid(unsafe_code)]
-// All output goes through `report`, which escapes user-supplied text.
+// All output must go through `output::report`, which escapes user-supplied text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;

@@ -32,8 +32,8 @@ impl Console {
         Err(MISSING.to_owned())
     }
 
-    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of its own, visitors
-    /// sign in with any account of the cluster, and have its rights.
+    /// Returns an error: the feature is missing. In a full build, this starts a console for a cluster with access
+    /// control.
     ///
     /// # Errors
     /// Always.
@@ -54,7 +54,7 @@ impl Console {
         Err(MISSING.to_owned())
     }
 
-    /// The address for browsers.
+    /// The address for browsers. Never called in this build, because no `Console` can exist.
     #[must_use]
     pub fn address(&self) -> &str {
         match *self {}
