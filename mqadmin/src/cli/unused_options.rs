@@ -4,14 +4,17 @@
 use crate::options::common_args::CommonArgs;
 use crate::syntax::command::Mode;
 
-/// A warning for each option that does not do what it seems to.
+/// Returns a warning for each given option that has no effect or is likely misunderstood. `mode` says how the command
+/// uses servers.
 pub(crate) fn ineffective_option_warnings(
     mode: Mode,
     common: &CommonArgs,
-    line: &[String],
+    command_line: &[String],
 ) -> Vec<String> {
     if let Mode::Endless(limit_option) = mode {
-        let has_limit = line
+        // The command runs until it is interrupted, unless `limit_option` or `--once` is given. A user who passes only
+        // `--timeout` probably expects that to end it.
+        let has_limit = command_line
             .iter()
             .any(|word| word.starts_with(limit_option) || word == "--once");
         let warning =
@@ -21,6 +24,7 @@ pub(crate) fn ineffective_option_warnings(
     if mode == Mode::Online {
         return Vec::new();
     }
+    // The remaining modes contact no server. A command that saves credentials still uses the account and TLS options.
     let mut options = vec![
         ("--timeout", common.timeout.is_some()),
         ("--parallel", common.parallel.is_some()),
