@@ -1,6 +1,7 @@
-//! All commands, by the way they are typed.
+//! The commands of the `mqadmin` tool, grouped by their command-line syntax.
 //!
-//! - `nouns`: a noun and a verb. The file of a noun lists all its verbs, so `topic create` is in `nouns/topic.rs`.
+//! - `nouns`: two-word commands, made of a noun and a verb. Each noun has a file, so `topic create` is in
+//!   `nouns/topic.rs`.
 //! - `rocketmq`: the flat (one-word) commands of RocketMQ's tool, such as `updateTopic`.
 //! - `minimq`: the flat commands that only mini-MQ has, such as `backup`.
 //! - `shared`: the tables and helpers that these folders have in common.

@@ -38,8 +38,8 @@ struct ClusterWaitArgs {
 }
 
 async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
-    let wait = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
-    let (deadline, seconds) = (Instant::now() + wait, wait.as_secs_f64());
+    let timeout = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
+    let (deadline, seconds) = (Instant::now() + timeout, timeout.as_secs_f64());
     loop {
         match why_not_ready(cx, args, args.brokers).await {
             None => return Ok(Report::done("the brokers are ready")),
@@ -53,6 +53,7 @@ async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
     }
 }
 
+/// The reason why the cluster is not ready, or `None` if it is ready.
 async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize) -> Option<String> {
     let registered = match cx.list_brokers(args.cluster.as_deref()).await {
         Ok(registered) if registered.len() >= min_brokers => registered,
@@ -68,5 +69,6 @@ async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize)
     let mut brokers = states_of(cx, registered).await;
     // A broker that refuses our credentials is running, so it counts as ready.
     brokers.retain(|broker| broker.state != Health::NeedsAccount);
+    // Describe the problem of the first unhealthy broker, if there is one.
     brokers.iter().find_map(BrokerState::notice)
 }

@@ -58,12 +58,12 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         .collect();
     // The table of nodes is printed only for a person at a terminal. The JSON output always has its data.
     let report = if dialect::is_plain_mode() {
-        node_table::text(&state).line("")
+        node_table::text_report(&state).line("")
     } else {
         Report::default()
     };
     let report = report.with_json(json!({ "brokers": broker_count, "findings": json }));
-    let mut report = node_table::with_fields(report, &state);
+    let mut report = node_table::with_json_fields(report, &state);
     for finding in &found {
         let (colour, label) = match finding.severity {
             Severity::Error => (Colour::Red, "ERROR"),

@@ -11,19 +11,24 @@ use crate::queries::selection::Selection;
 /// Upper limit of `--last`, because the messages are sorted in memory.
 const MAX_LAST: usize = 10_000;
 
+/// Returns the newest `count` messages of `topic` that match `selection`.
 pub(super) async fn newest(
     cx: &Context,
     topic: &str,
     selection: &Selection,
     count: usize,
 ) -> Result<Found<Delivery>, Failure> {
-    let max = check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
+    let max_matches =
+        check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
+    // The search runs from the newest message backwards. It may examine any number of messages (`limit`), and does not
+    // continue an earlier search (`resume`).
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,
-        max,
+        max: max_matches,
         limit: i64::MAX,
         resume: "",
     };
+    // The closures keep each match unchanged, and never stop the search early.
     search.run(cx, |message| message, |_, _| true).await
 }

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::queries::body_text::json_of;
 
-/// Returns warnings about what is not imported, or an error for the first invalid value.
+/// Checks `topics` and `groups` against `text`, the file from which they were parsed. Returns warnings about what is
+/// not imported, or an error for the first invalid value.
 pub(super) fn check_entries(
     text: &[u8],
     topics: &BTreeMap<String, FullTopic>,
@@ -31,12 +32,12 @@ pub(super) fn check_entries(
             warnings.insert(format!("topic {name} is ordered, but an export lacks the order configuration: set it with `mqadmin updateOrderConf`"));
         }
         let parsed = json_of(topic);
-        compare(&file["topicConfigTable"][name], &parsed, &mut warnings)
+        check_round_trip(&file["topicConfigTable"][name], &parsed, &mut warnings)
             .map_err(|why| format!("topic {name}: {why}"))?;
     }
     for (name, group) in groups {
         let parsed = json_of(group);
-        compare(
+        check_round_trip(
             &file["subscriptionGroupTable"][name],
             &parsed,
             &mut warnings,
@@ -46,14 +47,23 @@ pub(super) fn check_entries(
     Ok(warnings.into_iter().collect())
 }
 
-fn compare(given: &Value, parsed: &Value, warnings: &mut BTreeSet<String>) -> Result<(), String> {
+/// Compares an entry as `given` in the file with its `parsed` and re-serialized form. A changed value or a probably
+/// misspelled field is an error; any other unknown field is a warning. Arrays are not compared.
+fn check_round_trip(
+    given: &Value,
+    parsed: &Value,
+    warnings: &mut BTreeSet<String>,
+) -> Result<(), String> {
     let (Some(given), Some(parsed)) = (given.as_object(), parsed.as_object()) else {
         return Ok(());
     };
+    // Ignore quotes, so that `"8"` equals `8`.
     let unquoted = |value: &Value| value.to_string().trim_matches('"').to_owned();
     for (field, value) in given.iter().filter(|(_, value)| !value.is_null()) {
         match parsed.get(field) {
-            Some(parsed_value) if value.is_object() => compare(value, parsed_value, warnings)?,
+            Some(parsed_value) if value.is_object() => {
+                check_round_trip(value, parsed_value, warnings)?
+            }
             Some(parsed_value) if value.is_array() || unquoted(value) == unquoted(parsed_value) => {
             }
             Some(parsed_value) => {

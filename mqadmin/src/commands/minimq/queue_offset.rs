@@ -20,14 +20,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         about: "Move a group past the one message that blocks a queue",
         example: "skipMessage -g billing -t Orders -b broker-a -i 0 --offset 17 --dead-letter",
         confirmation: Some("moves the group past a message that it has not consumed"),
-        run: &Run::of(skip),
+        run: &Run::of(run_skip_message),
     },
     CommandSpec {
         name: "setQueueOffset",
         about: "Set a group's offset in one queue",
         example: "setQueueOffset -g billing -t Orders -b broker-a -i 0 --from 17 --to 20",
         confirmation: Some("moves the group: messages are consumed again or skipped"),
-        run: &Run::of(set),
+        run: &Run::of(run_set_queue_offset),
     },
 ];
 
@@ -78,7 +78,7 @@ impl GroupInQueue {
     }
 }
 
-pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
+pub(crate) async fn run_skip_message(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
     let change = position
         .plan_skip(cx, args.offset, args.dead_letter)
@@ -93,7 +93,7 @@ pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     Ok(offset_change_report(&position, &change).line(format!("{action}: {message}")))
 }
 
-pub(crate) async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
+pub(crate) async fn run_set_queue_offset(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
     let change = position.plan_move(args.from, args.to)?;
     position.apply(cx, &change).await?;

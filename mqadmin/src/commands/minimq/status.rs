@@ -289,7 +289,7 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     if !problem_lines.is_empty() {
         report = report.line("").lines(problem_lines);
     }
-    Ok(node_table::with_fields(report.with_json(json), &state).with_failures(failures))
+    Ok(node_table::with_json_fields(report.with_json(json), &state).with_failures(failures))
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
@@ -297,10 +297,10 @@ fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
     // nodes, without separate tables of name servers and filter servers.
     let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
     let mut report = match dialect::is_plain_mode() {
-        true if shows_role_tables => node_table::text(state)
+        true if shows_role_tables => node_table::text_report(state)
             .line("")
             .columns(&state.name_servers, NAME_SERVER_COLUMNS),
-        true => node_table::text(state),
+        true => node_table::text_report(state),
         false => Report::default()
             .columns(&state.name_servers, NAME_SERVER_COLUMNS)
             .line("")

@@ -92,8 +92,10 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
 
 pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     let max = args.max;
-    // Brokers that are down may have timed messages too. This makes the command report them, and exit as incomplete.
+    // A broker set (a master and its slaves) that is down may have timed messages too. Recording such sets makes the
+    // command report them, and exit as incomplete.
     cx.record_unreached_sets_of_topic(&args.topic).await?;
+    // Ask for one extra message, to learn whether the list is complete.
     let (mut messages, error_lines) =
         fetch_timed_messages(cx, &args.topic, args.key.as_deref(), max + 1).await?;
     let has_more = messages.len() > max;
@@ -105,8 +107,11 @@ pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
         .with_failures(error_lines))
 }
 
+/// Recalls the message given by `--handle`, or all of a topic's timed messages with `--key`. A *recall handle* is the
+/// token that identifies a timed message to its broker.
 pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let mut searched_brokers_hint = None;
+    // A handle is `None` for a message that cannot be recalled.
     let (handles, mut error_lines) = match (
         args.handle.as_deref(),
         args.topic.as_deref(),

@@ -11,24 +11,26 @@ use crate::failure::Failure;
 use crate::queries::settings::{Settings, value_text};
 use crate::syntax::command::Outcome;
 
-/// Makes a change, and adds the old and the new values of its keys to its report. `read` returns the settings of each broker.
+/// Runs `change`, and adds the old and new values of `keys` to the report that it returns. `read` fetches the settings
+/// of each broker.
 pub(super) async fn with_value_diff(
     cx: &Context,
     keys: &[String],
     read: impl AsyncFn(&Context) -> Result<Vec<Settings>, Failure>,
     change: impl Future<Output = Outcome>,
 ) -> Outcome {
-    // Read through a separate context, so that a failed read does not mark a broker set as unreached. The set may still
-    // get the change from the cluster's catalog of settings.
+    // A context collects the brokers that its requests could not reach. Read through a separate one, so that a failed
+    // read is not reported as a failed change: an unreachable broker may still get the change later, from the
+    // cluster-wide store of settings.
     let read_cx = cx.fresh();
     let before = read(&read_cx).await;
     let report = change.await?;
-    let both = match before {
+    let before_and_after = match before {
         Ok(before) => read(&read_cx).await.map(|after| (before, after)),
         Err(failure) => Err(failure),
     };
-    let (before, after) = match both {
-        Ok(both) => both,
+    let (before, after) = match before_and_after {
+        Ok(before_and_after) => before_and_after,
         // An account may be allowed to change settings but not to read them.
         Err(failure) if failure.is_denied() => return Ok(report),
         Err(failure) => {

@@ -1,5 +1,8 @@
-//! The verbs of `mqadmin filter`, which manage WebAssembly message filters: their deployed versions, and their
-//! attachments to a consumer group and topic.
+//! The subcommands ("verbs") of `mqadmin filter` (the "noun"), which manage WebAssembly message filters. Deploying a
+//! filter stores a new version of it at the brokers. Attaching applies it to a consumer group and topic.
+//!
+//! Only `describe` is implemented here. Each `Verb::Alias` maps a verb to an existing command: `mqadmin filter list`
+//! runs `mqadmin filterList`.
 
 use clap::Args;
 use serde_json::json;
@@ -42,11 +45,13 @@ struct DescribeArgs {
 }
 
 async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome {
+    // If a master and all its slaves are down, the result is incomplete: record that for the exit status.
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);
     attachments.retain(|row| row.totals.attachment.name == *name);
+    // No broker has the filter, and all of them answered (`missed` lists those that did not).
     if versions.is_empty() && deployed.missed.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no filter {name}; `mqadmin filter versions` shows the filters"

@@ -1,8 +1,11 @@
-//! The verbs of `mqadmin group` that concern one topic or one queue: `skip`, `move` and `mode`. They reuse
-//! `skipMessage`, `setQueueOffset` and `setConsumeMode`, with the group as a positional argument.
+//! The subcommands `mqadmin group skip`, `group move` and `group mode`. They wrap the one-word ("flat") commands
+//! `skipMessage`, `setQueueOffset` and `setConsumeMode`, but take the group as a positional argument. `args.flat` holds
+//! the wrapped command's options. A command with a `confirmation` text asks the user before it runs.
 
 use super::WithPositionalGroup;
-use crate::commands::minimq::queue_offset::{SetQueueOffsetArgs, SkipMessageArgs, set, skip};
+use crate::commands::minimq::queue_offset::{
+    SetQueueOffsetArgs, SkipMessageArgs, run_set_queue_offset, run_skip_message,
+};
 use crate::commands::rocketmq::consume_mode::{SetConsumeModeArgs, set_mode_at};
 use crate::syntax::command::{CommandSpec, Run};
 
@@ -12,7 +15,7 @@ pub(super) const SKIP: CommandSpec = CommandSpec {
     example: "group skip billing -t Orders -b broker-a --queue 0 --offset 17 --dead-letter",
     confirmation: Some("moves the group past a message that it has not consumed"),
     run: &Run::of(async |cx, args: &WithPositionalGroup<SkipMessageArgs>| {
-        skip(cx, &args.flat).await
+        run_skip_message(cx, &args.flat).await
     }),
 };
 
@@ -22,16 +25,19 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     example: "group move billing -t Orders -b broker-a --queue 0 --from 17 --to 20",
     confirmation: Some("moves the group: messages are consumed again or skipped"),
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetQueueOffsetArgs>| {
-        set(cx, &args.flat).await
+        run_set_queue_offset(cx, &args.flat).await
     }),
 };
 
+/// Switches the group's unmodified ("stock") RocketMQ Java consumers between pulling from assigned queues and POP, in
+/// which the broker hands out individual messages.
 pub(super) const MODE: CommandSpec = CommandSpec {
     name: "group mode",
     about: "Let a group's stock Java consumers pull, or receive single messages",
     example: "group mode billing -t Orders --mode pop",
     confirmation: None,
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetConsumeModeArgs>| {
+        // If the user named no broker or cluster, and there is only one cluster, use that one.
         let target = args.flat.target.or_only_cluster(cx).await?;
         set_mode_at(cx, &args.flat, &target).await
     }),

@@ -1,4 +1,5 @@
-//! `mqadmin allocateMQ`: previews how the average allocation strategy would assign a topic's queues to given consumers.
+//! `mqadmin allocateMQ`: previews how a topic's readable queues would be assigned to the given consumers by RocketMQ's
+//! "average" strategy, which divides them evenly.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::options::values::List;
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Limit of the number of consumers.
+/// The maximum number of consumers in `--ipList`.
 const MAX_CONSUMERS: usize = 100_000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -47,7 +48,7 @@ async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
         )));
     }
     let route = cx.admin.topic_route(&args.topic).await?;
-    let mut result: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    let mut queues_by_consumer: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for consumer in &consumers {
         let assigned = Allocation::Average
             .allocate(consumer, &route.readable, &consumers)
@@ -55,9 +56,10 @@ async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
         let queues = assigned.iter().map(|queue| {
             json!({ "brokerName": queue.broker_name, "queueId": queue.queue_id, "topic": queue.topic })
         });
-        result.insert(consumer, queues.collect());
+        queues_by_consumer.insert(consumer, queues.collect());
     }
-    let json = json!({ "result": result });
+    let json = json!({ "result": queues_by_consumer });
+    // The text output is the same JSON, on one line.
     let line = json.to_string();
     Ok(Report::new(json).line(line))
 }

@@ -185,7 +185,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
         let failures = state
             .nodes()
             .filter_map(|node| unreachable_line(&node.broker));
-        return Ok(node_table::text(&state).with_failures(failures));
+        return Ok(node_table::text_report(&state).with_failures(failures));
     }
     let addresses = cx.list_brokers(args.cluster.as_deref()).await?;
     let rows = states_of(cx, addresses).await;

@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
+/// A command with a `confirmation` text is destructive: on a terminal, the user must confirm before it runs.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cleanExpiredCQ",
@@ -48,12 +49,15 @@ enum Cleanup {
     ExpiredLog,
 }
 
+/// Runs `cleanup` on the brokers selected with `-b` (address) or `-c` (cluster), or else on all masters and slaves. The
+/// report has a line for each broker that succeeded, and then the overall result: `success`, or `false` if any broker
+/// failed.
 async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
     let brokers = if args.target.is_given() {
         args.target.members(cx).await?
     } else {
-        let members = cx.members(None).await?.into_iter();
-        members.map(|member| member.addr).collect()
+        let all_brokers = cx.members(None).await?.into_iter();
+        all_brokers.map(|broker| broker.addr).collect()
     };
     if brokers.is_empty() {
         return Err(Failure::NotFound("no broker is registered".to_owned()));

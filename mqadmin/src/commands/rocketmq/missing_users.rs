@@ -1,5 +1,6 @@
-//! Warns after `mqadmin electMaster` if the new master lacks users that another member of its broker set has. A slave
-//! can lack users if it was disconnected from its master, or if either of them runs release 0.1.3.
+//! Warns after `mqadmin electMaster` if the new master lacks access-control users that another member of its broker set
+//! (a master and its slaves) has. A slave can lack users if it was disconnected from its master, or if either of them
+//! runs mini-MQ 0.1.3.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,11 +21,12 @@ pub(super) struct UsersOfSet {
     /// The address and user names of each member, the master first.
     members: Vec<(String, BTreeSet<String>)>,
     /// The addresses of the members that deny access to mqadmin's account.
-    refusing: Vec<String>,
+    access_denied_by: Vec<String>,
 }
 
 impl UsersOfSet {
-    /// `broker` is the name of the set, or the address of a member. Members that do not answer, or have no users, are left out.
+    /// Fetches each member's users. `broker` is the name of the set, or the address of a member. A member is left out
+    /// if its request fails for another reason than denied access.
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         let member = registered.iter().find(|address| address.addr == broker);
@@ -45,20 +47,21 @@ impl UsersOfSet {
                     let names = users.into_iter().map(|user| user.username);
                     set.members.push((addr, names.collect()));
                 }
-                Err(error) if is_denied(&error) => set.refusing.push(addr),
+                Err(error) if is_denied(&error) => set.access_denied_by.push(addr),
                 Err(_) => {}
             }
         }
         set
     }
 
-    /// Compares the new master with the old one, or with another member if the old one did not answer.
+    /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. It is
+    /// compared with the old master, or with another member if the old master did not answer.
     pub(super) fn warning(&self, master: &str) -> Option<String> {
         let (other, expected) = self.members.iter().find(|(addr, _)| addr != master)?;
         let remedy = format!(
             "`mqadmin copyUser -f {other} -t {master}` and `mqadmin copyAcl -f {other} -t {master}`"
         );
-        if self.refusing.iter().any(|addr| addr == master) {
+        if self.access_denied_by.iter().any(|addr| addr == master) {
             return Some(format!(
                 "{master} refuses this account, which {other} accepts. With an account that both have, run {remedy}"
             ));

@@ -1,5 +1,6 @@
-//! Table columns for consumer lag, shared by the commands that show it. A column is a text heading, a JSON key, and a
-//! function that makes the cell.
+//! Table columns for consumer lag, shared by the commands that show it. A table is printed as text or as JSON, so a
+//! `Column` is a tuple of text heading, JSON key, and a function that makes a row's cell. `formatted_cell` takes the
+//! cell's JSON value and then its text.
 
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Colour;
@@ -29,9 +30,9 @@ impl HasLag for (&String, &Lag) {
     }
 }
 
-/// The columns after the lag's message count: lag time, trend, and rates in and out. If `as_text` is false they have no
-/// heading, so they appear only in JSON.
-pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
+/// The columns that detail a lag: the age of the oldest unconsumed message, the trend, and the produce and consume
+/// rates. If `show_in_text` is false their headings are empty, which makes them appear only in JSON.
+pub(crate) fn lag_details<T: HasLag>(show_in_text: bool) -> [Column<T>; 4] {
     let columns: [Column<T>; 4] = [
         ("#Lag Time", "lagMillis", |row| {
             let lag = row.lag();
@@ -48,5 +49,6 @@ pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
             formatted_cell(row.lag().out_rate, row.lag().out_rate_text())
         }),
     ];
-    columns.map(|(heading, name, cell)| (if as_text { heading } else { "" }, name, cell))
+    columns
+        .map(|(heading, json_key, cell)| (if show_in_text { heading } else { "" }, json_key, cell))
 }

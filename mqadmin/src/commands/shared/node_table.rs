@@ -1,4 +1,5 @@
-//! The summary and the table of nodes, with which `cluster health` and `cluster describe` begin. `broker list` shows them too.
+//! Renders the cluster summary and the table of nodes for `cluster health`, `cluster describe` and `broker list`. A
+//! node is one broker process, and a set is a master with its slaves.
 
 use serde_json::Value;
 
@@ -6,23 +7,25 @@ use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell
 use crate::output::report::{Colour, Report};
 use crate::queries::cluster::{ClusterState, Layout, Node};
 
+/// A cell with `value` for JSON output, and `text` (or a dash) for the screen.
 fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
-/// Each column is a heading, a JSON key and a cell function. An empty heading or key omits it from the text or the
-/// JSON.
+/// Each column is `(text heading, JSON key, cell function)`. A column with an empty heading appears only in JSON, and a
+/// column with an empty key only in text.
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
+    // `Layout::Nodes` is a cluster of `minimq node` processes.
     let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
         Layout::Nodes => ("#Node", ""),
         Layout::OneProcess | Layout::SeparateRoles => ("#Broker", ""),
     };
-    let has_clusters = state.topology.info.cluster_addr_table.len() > 1;
+    let has_several_clusters = state.topology.info.cluster_addr_table.len() > 1;
     vec![
         (name_heading, "name", |node| plain_cell(node.name())),
         (
-            if has_clusters { "#Cluster" } else { "" },
+            if has_several_clusters { "#Cluster" } else { "" },
             "cluster",
             |node| plain_cell(&*node.broker.address.cluster),
         ),
@@ -35,8 +38,8 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
             formatted_cell(node.role(), node.role().unwrap_or("-"))
         }),
         ("#Health", "health", |node| {
-            let (word, colour) = node.health();
-            plain_cell(word).colour_row(colour)
+            let (label, colour) = node.health();
+            plain_cell(label).colour_row(colour)
         }),
         ("", "inSync", |node| plain_cell(node.is_in_sync())),
         ("#Lag", "lagBytes", |node| {
@@ -56,7 +59,7 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     ]
 }
 
-pub(crate) fn text(state: &ClusterState) -> Report {
+pub(crate) fn text_report(state: &ClusterState) -> Report {
     let report = Report::default().coloured_line(Colour::Bold, state.summary());
     let nodes = Vec::from_iter(state.nodes());
     if nodes.is_empty() {
@@ -71,7 +74,7 @@ pub(crate) fn text(state: &ClusterState) -> Report {
 }
 
 /// Adds the summary and the nodes to a command's JSON output.
-pub(crate) fn with_fields(report: Report, state: &ClusterState) -> Report {
+pub(crate) fn with_json_fields(report: Report, state: &ClusterState) -> Report {
     let nodes = json_rows(&Vec::from_iter(state.nodes()), &columns(state));
     report
         .with_field("summary", state.summary().into())

@@ -20,29 +20,31 @@ where
     F: Future<Output = Outcome>,
 {
     let Some(interval) = interval else {
+        // `--times` without `--interval` is a usage error.
         refuse_without(times.is_some(), "--times", "--interval")?;
         return run_round().await;
     };
-    let mut incomplete = 0;
+    let mut incomplete_rounds = 0;
     let mut rounds_done = 0;
     loop {
+        // The brokers that could not be reached during this round count as its failures.
         let report = run_round().await?.with_failures(cx.reach.take_unreached());
-        incomplete += u64::from(!report.failures().is_empty());
+        incomplete_rounds += u64::from(!report.failures().is_empty());
         cx.show(&report)?;
-        for missing in report.failures() {
-            warn(&format!("mqadmin: {missing}"));
+        for failure in report.failures() {
+            warn(&format!("mqadmin: {failure}"));
         }
         rounds_done += 1;
         if times.is_some_and(|times| rounds_done >= times) {
-            return Ok(after_rounds(incomplete));
+            return Ok(after_rounds(incomplete_rounds));
         }
         tokio::time::sleep(interval).await;
     }
 }
 
 /// The final report after all rounds are printed. It holds only the number of incomplete rounds, if there were any.
-pub(crate) fn after_rounds(incomplete: u64) -> Report {
-    let rounds = text::count_as(incomplete, "round was", "rounds were");
+pub(crate) fn after_rounds(incomplete_rounds: u64) -> Report {
+    let rounds = text::count_as(incomplete_rounds, "round was", "rounds were");
     Report::already_printed()
-        .with_failures((incomplete > 0).then(|| format!("{rounds} incomplete")))
+        .with_failures((incomplete_rounds > 0).then(|| format!("{rounds} incomplete")))
 }

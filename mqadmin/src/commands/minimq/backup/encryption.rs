@@ -1,14 +1,15 @@
-//! Passphrase encryption for the users file of a backup: scrypt derives the key for ChaCha20-Poly1305.
-//! `docs/internals/backup-format.md` describes the format.
+//! Passphrase encryption for the file of user accounts in a backup: scrypt derives the key for ChaCha20-Poly1305. An
+//! encrypted file consists of a fixed header, the salt, and the ciphertext with its tag (see
+//! `docs/internals/backup-format.md`).
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::failure::Failure;
 
-/// Header of an encrypted file. It implies the algorithms and their cost parameters, so that a file cannot choose how
-/// much memory its reader needs.
-const FORMAT: &[u8] = b"mini-MQ encrypted 1\n";
+/// Identifies the format. The algorithms and their cost parameters are fixed rather than read from the file, so that a
+/// crafted file cannot make its reader allocate arbitrary memory.
+const FILE_HEADER: &[u8] = b"mini-MQ encrypted 1\n";
 const SALT_LEN: usize = 32;
 const KEY_LEN: usize = 32;
 /// With these parameters, each key derivation (and so each guess of the passphrase) takes 128 MiB.
@@ -31,26 +32,28 @@ impl Passphrase {
         Ok(Self(text.to_owned()))
     }
 
-    /// The result can be decrypted only with the same `label`.
-    pub(super) fn encrypt(&self, label: &str, plain: &[u8]) -> Result<Vec<u8>, Failure> {
+    /// Returns the content of the encrypted file. Decrypting it requires the same `associated_data`.
+    pub(super) fn encrypt(&self, associated_data: &str, plain: &[u8]) -> Result<Vec<u8>, Failure> {
         let failed =
             |_| Failure::Refused("cannot encrypt: the system gives no random numbers".to_owned());
         let mut salt = [0; SALT_LEN];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
         let mut bytes = plain.to_vec();
         self.derive_key(&salt)
-            .seal_in_place_append_tag(zero_nonce(), Aad::from(label), &mut bytes)
+            .seal_in_place_append_tag(zero_nonce(), Aad::from(associated_data), &mut bytes)
             .expect("the cipher takes 256 GiB");
-        Ok([FORMAT, &salt, &bytes].concat())
+        Ok([FILE_HEADER, &salt, &bytes].concat())
     }
 
-    /// `None` if the passphrase or the label is wrong, or a byte was changed.
-    pub(super) fn decrypt(&self, label: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
-        let (salt, rest) = encrypted.strip_prefix(FORMAT)?.split_first_chunk()?;
+    /// `None` if the passphrase or the associated data is wrong, or the file was modified.
+    pub(super) fn decrypt(&self, associated_data: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (salt, rest) = encrypted.strip_prefix(FILE_HEADER)?.split_first_chunk()?;
         let mut bytes = rest.to_vec();
-        let plain = self
-            .derive_key(salt)
-            .open_in_place(zero_nonce(), Aad::from(label), &mut bytes);
+        let plain = self.derive_key(salt).open_in_place(
+            zero_nonce(),
+            Aad::from(associated_data),
+            &mut bytes,
+        );
         Some(plain.ok()?.to_vec())
     }
 
