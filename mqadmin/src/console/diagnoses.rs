@@ -26,6 +26,7 @@ pub(super) struct DiagnosisCache {
     /// Whether the cluster is known to have changed since the last diagnosis began.
     pub(super) is_outdated: Cell<bool>,
     pub(super) last: RefCell<Option<FinishedDiagnosis>>,
+    /// Notified when a running diagnosis finishes.
     pub(super) ended: Notify,
 }
 
@@ -44,8 +45,8 @@ impl DiagnosisCache {
         }
     }
 
-    /// The last result, unless it is too old to judge the cluster by. It may be older than `MAX_AGE_MS`, so that a page that
-    /// refreshes itself keeps its findings while the next diagnosis runs.
+    /// The last result, if it is at most twice `MAX_AGE_MS` old. The margin lets an auto-refreshing page keep showing
+    /// the old findings while the next diagnosis runs.
     pub(super) fn recent(&self) -> Option<Ref<'_, FinishedDiagnosis>> {
         let oldest_ms = text::now_ms() - 2 * MAX_AGE_MS;
         Ref::filter_map(self.last.borrow(), |last| {

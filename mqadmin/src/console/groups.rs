@@ -60,9 +60,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let samples = site.samples.borrow();
     let table = Table::of(rows)
         .text("Group", |group| group_link(&group.group))
-        .right_aligned("Members", super::lag::members)
+        .right_aligned("Members", super::lag::member_count_cell)
         .number("Topics", |group| group.topics.len() as i64);
-    let table = super::lag::columns(table, |group| &group.total).text("Lag history", |group| {
+    let table = super::lag::add_columns(table, |group| &group.total).text("Lag history", |group| {
         sparkline(&samples.times, samples.groups.series(&group.group), number)
     });
     let body = html! {
@@ -126,7 +126,7 @@ fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Mark
 /// The topics of a group.
 fn topics_table(group: &str, lags: &[(String, Lag)], fields: &Fields) -> impl Render {
     let table = Table::of(lags).text("Topic", |(topic, _)| topic_link(topic));
-    super::lag::columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
+    super::lag::add_columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
         let params = [("group", group), ("topic", topic.as_str())];
         // The retry topic has no actions: it only contains failed messages that will be delivered again.
         html! {

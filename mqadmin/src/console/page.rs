@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, Render, html};
 
-use super::prose::{advice, problem, sentence, with_code, without_log_details};
+use super::prose::{advice, problem, sentence, with_code_spans, without_log_details};
 use crate::failure::{Failure, FailureKind};
 use crate::options::period::Period;
 use crate::options::values::WrongValue;
@@ -101,7 +101,7 @@ impl Page {
         };
         let body = html! {
             p.problem role="alert" { (problem(failure)) }
-            @if let Some(advice) = advice(failure) { p { b { "What to try: " } (with_code(advice)) "." } }
+            @if let Some(advice) = advice(failure) { p { b { "What to try: " } (with_code_spans(advice)) "." } }
         };
         Self {
             status,

@@ -8,9 +8,10 @@ use crate::failure::wording::{without_next_attempt, without_spans};
 
 /// A message without the details that only matter in a log.
 pub(super) fn without_log_details(message: &str) -> String {
-    // The name server's remark only repeats that it does not know the topic.
+    // Drop the name server's error text, which only repeats that the topic is unknown.
     let before_remark = message.split(": No topic route info").next();
     let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
+    // Remove each span of text from `start` through `end`.
     for (start, end) in [
         (" (os error ", ")"),
         (" (CODE: ", ")"),
@@ -23,18 +24,19 @@ pub(super) fn without_log_details(message: &str) -> String {
 }
 
 /// Escapes a text and shows spans between backticks as code. An unpaired backtick stays as it is.
-pub(super) fn with_code(text: &str) -> Markup {
+pub(super) fn with_code_spans(text: &str) -> Markup {
     let pieces: Vec<&str> = text.split('`').collect();
     html! {
-        @for (at, piece) in pieces.iter().enumerate() {
-            @if at % 2 == 0 { (piece) }
-            @else if at + 1 == pieces.len() { "`" (piece) }
+        @for (index, piece) in pieces.iter().enumerate() {
+            @if index % 2 == 0 { (piece) }
+            @else if index + 1 == pieces.len() { "`" (piece) }
             @else { code { (piece) } }
         }
     }
 }
 
-/// A message of `mqadmin` as a sentence. A first word that looks like a name or a key keeps its case.
+/// Renders an error message as a sentence, with a capital and a full stop. The first word is capitalized only if it
+/// consists of lowercase letters, because it may otherwise be a name or a configuration key.
 pub(super) fn sentence(message: &str) -> Markup {
     let mut text = without_log_details(message);
     let mut first_word = text
@@ -48,7 +50,7 @@ pub(super) fn sentence(message: &str) -> Markup {
     if !text.is_empty() && !text.ends_with(['.', '!', '?']) {
         text.push('.');
     }
-    with_code(&text)
+    with_code_spans(&text)
 }
 
 /// Renders a failure with the same wording as on a terminal.
@@ -59,7 +61,7 @@ pub(super) fn problem(failure: &Failure) -> Markup {
     })
 }
 
-/// What a visitor can try.
+/// A suggested remedy for `failure`, adapted to users of the console.
 pub(super) fn advice(failure: &Failure) -> Option<&'static str> {
     match failure {
         Failure::Client(error) if Cause::of(error) == Some(Cause::AccountDenied) => {
@@ -81,7 +83,7 @@ mod tests {
             ("<i> `<b> &`", "&lt;i&gt; <code>&lt;b&gt; &amp;</code>"),
             ("`a` and `<b>", "<code>a</code> and `&lt;b&gt;"),
         ] {
-            assert_eq!(with_code(text).into_string(), expected);
+            assert_eq!(with_code_spans(text).into_string(), expected);
         }
     }
 

@@ -7,16 +7,17 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 
-pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+/// Renders the quotas of all brokers. The URL's query parameters select the page of a long list.
+pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
     let brokers = site.cx.list_brokers(None).await?;
     let addrs: Vec<String> = brokers.iter().map(|broker| broker.addr.clone()).collect();
-    let (quotas, missing) = quotas_at(&site.cx, &addrs, &brokers).await?;
-    let (shown, page_links) = paginate(&quotas, fields, "/quotas", &[]);
+    let (quotas, broker_errors) = quotas_at(&site.cx, &addrs, &brokers).await?;
+    let (page_rows, page_links) = paginate(&quotas, query, "/quotas", &[]);
     let body = html! {
         @if quotas.is_empty() {
             (empty("No quota found."))
         } @else {
-            (quotas_table(shown))
+            (quotas_table(page_rows))
             (page_links)
             p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are one-way sends." }
         }
@@ -24,9 +25,10 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             "Set quotas with " code { "mqadmin quota set" } "."
         }
     };
-    Ok(Page::new("/quotas", "Quotas", body).notices(missing))
+    Ok(Page::new("/quotas", "Quotas", body).notices(broker_errors))
 }
 
+/// Each of `text`, `nowrap` and `number` adds a column in that style, given its heading and a function for its cells.
 fn quotas_table(quotas: &[Quota]) -> Table<'_, Quota> {
     Table::of(quotas)
         .text("Applies to", |Quota { usage, .. }| {

@@ -1,5 +1,5 @@
-//! The web console's search form. All pages build their form here, so that a condition has the same label, example and
-//! position everywhere.
+//! The web console's search form. All pages build their form here, so that a search field has the same label,
+//! placeholder and position everywhere.
 
 use maud::{Markup, html};
 
@@ -21,7 +21,8 @@ pub(super) fn input<'i>(name: &'i str, label: &'i str, example: &'i str) -> Inpu
     }
 }
 
-/// The conditions that select both messages and dead letters. The arguments are the names of the two time fields.
+/// The fields shared by the searches for messages and for dead letters. The arguments are the query parameter names of
+/// the two time fields.
 pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>; 5] {
     [
         input(since, "Stored since", "-2h"),
@@ -32,29 +33,40 @@ pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>;
     ]
 }
 
-/// Renders the form. The query parameters in `hidden_params` are resubmitted unchanged, and `more` appears beside the
-/// button.
+/// Renders the form, filled in from the page's current `query`. The parameters named in `hidden_params` are resubmitted
+/// unchanged, and `extra_controls` appears beside the button.
 pub(super) fn search_form(
     path: &str,
-    fields: &Fields,
+    query: &Fields,
     hidden_params: &[&str],
     inputs: &[Input<'_>],
-    more: Markup,
+    extra_controls: Markup,
 ) -> Markup {
     html! {
         form.search role="search" action=(path) {
             @for name in hidden_params {
-                @if let Ok(value) = fields.required(name) { input type="hidden" name=(name) value=(value); }
+                @if let Ok(value) = query.required(name) { input type="hidden" name=(name) value=(value); }
             }
             @for field in inputs {
-                label { (field.label) input name=(field.name) value=(fields.verbatim(field.name)) placeholder=(field.example); }
+                label { (field.label) input name=(field.name) value=(query.verbatim(field.name)) placeholder=(field.example); }
             }
-            div.actions { button.main { "Search" } (more) }
+            div.actions { button.main { "Search" } (extra_controls) }
         }
     }
 }
 
 /// A form that searches a list by name.
-pub(super) fn name_search(path: &str, fields: &Fields, label: &str, more: Markup) -> Markup {
-    search_form(path, fields, &["sort"], &[input("q", label, "")], more)
+pub(super) fn name_search(
+    path: &str,
+    query: &Fields,
+    label: &str,
+    extra_controls: Markup,
+) -> Markup {
+    search_form(
+        path,
+        query,
+        &["sort"],
+        &[input("q", label, "")],
+        extra_controls,
+    )
 }

@@ -12,36 +12,41 @@ use crate::queries::timers::fetch_timed_messages;
 
 const MAX_LISTED: usize = 50;
 
-pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let topic = fields.get("topic");
-    let key = fields.get("key");
+/// Renders a search form and the messages that match the URL's `topic` and `key` parameters, each with a button to
+/// recall (cancel) it. The page appears under the navigation tab `/topics`.
+pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
+    let topic = query.get("topic");
+    let key = query.get("key");
     let inputs = [
         input("topic", "Topic", ""),
         input("key", "Key or message id", ""),
     ];
-    let form = search_form("/timers", fields, &[], &inputs, html! {});
+    // The form has no hidden parameters, and no extra markup beside its button.
+    let form = search_form("/timers", query, &[], &inputs, html! {});
     if topic.is_empty() {
         let body =
             html! { (form) (empty("Enter a topic to see the timed messages that wait for it.")) };
         return Ok(Page::new("/topics", "Timed messages", body));
     }
     let key_filter = Some(key).filter(|key| !key.is_empty());
-    let (messages, failures) =
+    // Ask for one extra message, to learn whether the list is complete.
+    let (messages, broker_errors) =
         match fetch_timed_messages(&site.cx, topic, key_filter, MAX_LISTED + 1).await {
             Ok(found) => found,
             Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
         };
+    // Each of `nowrap`, `text` and `number` adds a column in that style.
     let table = Table::of(&messages[..messages.len().min(MAX_LISTED)])
-        .nowrap("Due", |timer| {
-            let link = page_url("/message", &[("topic", topic), ("id", &timer.offset_id)]);
-            html! { a href=(link) { (text::time(timer.due_timestamp)) } }
+        .nowrap("Due", |message| {
+            let link = page_url("/message", &[("topic", topic), ("id", &message.offset_id)]);
+            html! { a href=(link) { (text::time(message.due_timestamp)) } }
         })
-        .text("Queue", |timer| format!("{} / {}", timer.broker_name, timer.queue_id))
-        .text("Tag", |timer| &timer.tags)
-        .text("Keys", |timer| &timer.keys)
-        .number("Bytes", |timer| timer.body_length)
-        .nowrap("Actions", |timer| {
-            html! { @if let Some(handle) = &timer.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
+        .text("Queue", |message| format!("{} / {}", message.broker_name, message.queue_id))
+        .text("Tag", |message| &message.tags)
+        .text("Keys", |message| &message.keys)
+        .number("Bytes", |message| message.body_length)
+        .nowrap("Actions", |message| {
+            html! { @if let Some(handle) = &message.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
         });
     let body = html! {
         p { "Topic " (topic_link(topic)) }
@@ -49,5 +54,5 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         @if messages.is_empty() { (empty("No timed message found.")) } @else { (table) }
         @if messages.len() > MAX_LISTED { p.dim { "These are the next " (MAX_LISTED) ". " code { "mqadmin timer list" } " shows more." } }
     };
-    Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(failures))
+    Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(broker_errors))
 }

@@ -7,7 +7,7 @@ use std::io::Read;
 use crate::failure::Failure;
 use crate::queries::body_text::to_hex;
 
-/// Maximum number of outstanding tokens. The oldest expires first.
+/// Maximum number of outstanding tokens. Beyond this, issuing a token expires the oldest one.
 const MAX_TOKENS: usize = 256;
 
 /// Random tokens of the open confirmation pages. A form without a valid token is refused, and a token is valid once: other sites

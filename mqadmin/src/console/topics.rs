@@ -134,8 +134,8 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         });
     let lags = Table::of(groups)
         .text("Group", |group| group_link(&group.group))
-        .right_aligned("Members", super::lag::members);
-    let lags = super::lag::columns(lags, |group| &group.total);
+        .right_aligned("Members", super::lag::member_count_cell);
+    let lags = super::lag::add_columns(lags, |group| &group.total);
     let body = html! {
         (summary_tiles(&TopicTotal::of(&stats), summaries.first()))
         div.actions {

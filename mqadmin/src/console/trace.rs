@@ -14,36 +14,37 @@ use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
 /// A send or a consumption.
 struct Step {
     time: i64,
-    what: String,
+    description: String,
     group: Markup,
     client: String,
-    cost_ms: Option<i64>,
+    duration_ms: Option<i64>,
     result: Markup,
 }
 
-fn rows(trace: &MessageTrace) -> Vec<Step> {
-    let result = |success| match success {
+fn steps_of(trace: &MessageTrace) -> Vec<Step> {
+    let result_badge = |success| match success {
         true => badge("good", "success"),
         false => badge("bad", "failed"),
     };
     let sends = trace.sends.iter().map(|event| Step {
         time: event.time,
-        what: format!("sent to {}", event.store_host),
+        description: format!("sent to {}", event.store_host),
         group: html! { (event.group) },
         client: event.client_host.clone(),
-        cost_ms: Some(event.cost_ms),
-        result: result(event.success),
+        duration_ms: Some(event.cost_ms),
+        result: result_badge(event.success),
     });
     let consumptions = trace.consumptions.iter().map(|event| {
+        // The duration is negative if the trace records only the start of the consumption.
         let has_ended = event.cost_ms >= 0;
         Step {
             time: event.time,
-            what: format!("consumed, attempt {}", i64::from(event.retries) + 1),
+            description: format!("consumed, attempt {}", i64::from(event.retries) + 1),
             group: group_link(&event.group),
             client: event.client_host.clone(),
-            cost_ms: has_ended.then_some(event.cost_ms),
+            duration_ms: has_ended.then_some(event.cost_ms),
             result: match has_ended {
-                true => result(event.success),
+                true => result_badge(event.success),
                 false => badge("warn", "no end is recorded"),
             },
         }
@@ -51,31 +52,34 @@ fn rows(trace: &MessageTrace) -> Vec<Step> {
     sends.chain(consumptions).collect()
 }
 
-pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let (topic, id) = (fields.required("topic")?, fields.required("id")?);
-    let trace_topic = fields.required("traces").unwrap_or(TRACE_TOPIC);
+/// Renders `/trace`. The query parameters `topic` and `id` identify the message. The optional `traces` names the topic
+/// that holds the trace records. The page links and the form carry these parameters along.
+pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
+    let (topic, id) = (query.required("topic")?, query.required("id")?);
+    let trace_topic = query.required("traces").unwrap_or(TRACE_TOPIC);
     let rows = match trace_of(&site.cx, trace_topic, id, TimeRange::default(), MAX_TRACES).await {
-        Ok(trace) => rows(&trace),
+        Ok(trace) => steps_of(&trace),
         // The trace topic does not exist, or has no record of this message.
         Err(failure) if failure.kind() == FailureKind::NotFound => Vec::new(),
         Err(failure) => return Err(failure),
     };
-    let (rows, page_links) = paginate(&rows, fields, "/trace", &["topic", "id", "traces"]);
+    let (rows, page_links) = paginate(&rows, query, "/trace", &["topic", "id", "traces"]);
     let table = Table::of(rows)
         .nowrap("Time", |step| text::time(step.time))
-        .text("Step", |step| &step.what)
+        .text("Step", |step| &step.description)
         .text("Group", |step| &step.group)
         .text("Client", |step| &step.client)
-        .number("Duration, ms", |step| step.cost_ms)
+        .number("Duration, ms", |step| step.duration_ms)
         .text("Result", |step| &step.result);
     let body = html! {
         p { "Message " a href=(page_url("/message", &[("topic", topic), ("id", id)])) { (id) } }
-        (search_form("/trace", fields, &["topic", "id"], &[input("traces", "Trace topic", TRACE_TOPIC)], html! {}))
+        (search_form("/trace", query, &["topic", "id"], &[input("traces", "Trace topic", TRACE_TOPIC)], html! {}))
         @if rows.is_empty() {
             p.empty { "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker needs "
                 code { "traceTopicEnable=true" } "." }
         } @else { (table) }
         (page_links)
     };
+    // `/topics` is the navigation tab that this page belongs to.
     Ok(Page::new("/topics", "Trace of a message", body))
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 
 use super::page::{Fields, Page, Table, badge, count, empty, matches_search, paginate};
-use super::prose::with_code;
+use super::prose::with_code_spans;
 use super::search_form::name_search;
 use super::site::Site;
 use crate::failure::Failure;
@@ -91,7 +91,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Err(Failure::Client(error))
             if is_unsupported_request(&error) || is_user_management_off(&error) =>
         {
-            let body = html! { p.empty { (with_code(USERS_OFF)) } };
+            let body = html! { p.empty { (with_code_spans(USERS_OFF)) } };
             return Ok(Page::new("/users", "Users", body));
         }
         answers => answers?,

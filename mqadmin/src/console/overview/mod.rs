@@ -1,5 +1,10 @@
-//! The web console's home page: a health banner (`verdict`), cluster-wide totals, plots and tables of servers. The
-//! plots and the diagnosis are cached; everything else is read for each request.
+//! The web console's home page. `snapshot` reads the cluster's state for each request. The other modules render it:
+//! `verdict` the health banner, `totals` the cluster-wide numbers, `servers` the tables of servers, and `sets` those of
+//! broker sets (a master and its slaves).
+//!
+//! `Site` is the console's shared state. It caches the plots' samples and the diagnosis (the result of the health
+//! checks), and keeps the *roster*, the list of servers seen so far. A server in the roster that is no longer
+//! registered is *missing*.
 
 mod servers;
 mod sets;
@@ -19,24 +24,25 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::cluster::Layout;
 
-/// Path of the form that makes the console forget servers that it has seen but that are no longer registered.
+/// Path of the form that removes the missing servers from the roster.
 pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
-    // The roster lists the servers that the console has seen. If one has come or gone, the cached diagnosis is
-    // outdated.
+    // A server has come or gone, so the cached diagnosis is outdated.
     if site.roster.borrow_mut().take_changed() {
         site.diagnoses.invalidate();
     }
     diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
-    // Each line has a name, a CSS class and its values.
+    // Each line of a plot is (label, CSS class, values).
     let rates = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
-    let has_missing = site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
+    // The button is not offered in a cluster of all-in-one `minimq node` processes (`Layout::Nodes`).
+    let shows_forget_button =
+        site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {
         (verdict::render(&overview, &site.diagnoses))
         (servers::nodes_table(&overview.state))
@@ -59,7 +65,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         (overview.lag_table(&samples))
         (sets::tables(&overview.sets))
         (servers::other_servers_table(&overview.state, &overview.missing_servers))
-        @if has_missing {
+        @if shows_forget_button {
             form.actions method="post" action=(FORGET_SERVERS_PATH) {
                 input type="hidden" name="token" value=(site.tokens.issue()?);
                 button { "Forget missing servers" }
@@ -70,6 +76,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     Ok(Page::new("/", "Overview", body))
 }
 
+/// Handles the "Forget missing servers" form, after checking its single-use CSRF token.
 pub(super) fn forget_missing(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     site.tokens.redeem(fields.get("token"))?;
     site.roster.borrow_mut().dismiss_missing();

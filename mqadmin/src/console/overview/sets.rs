@@ -1,12 +1,13 @@
-//! The tables of broker sets (a master and its slaves) on the web console's home page. They cover only clusters that
-//! have a catalog, the cluster-wide record of sets and topic placement, and show whether each set has applied it.
+//! The tables of broker sets (a master and its slaves) on the web console's home page, one table for each cluster that
+//! has a catalog. The catalog is the versioned, cluster-wide metadata on the name servers, which each set copies and
+//! applies.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::catalog::entries::SetState;
 
 use crate::connection::context::Context;
 use crate::console::page::{Table, badge};
-use crate::console::prose::with_code;
+use crate::console::prose::with_code_spans;
 use crate::queries::catalog::{SetStatus, set_statuses};
 
 pub(super) struct ClusterSets {
@@ -14,21 +15,25 @@ pub(super) struct ClusterSets {
     sets: Vec<SetStatus>,
 }
 
+/// Fetches the status of each cluster's broker sets. Omits clusters that cannot be queried.
 pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
     let (_, clusters) = cx
         .admin
         .cluster_info_with_catalogs()
         .await
         .unwrap_or_default();
-    let read = cx.map_concurrently(&clusters, async |cluster| {
+    let fetches = cx.map_concurrently(&clusters, async |cluster| {
         Some(ClusterSets {
             sets: set_statuses(cx, cluster).await.ok()?,
             cluster: cluster.clone(),
         })
     });
-    read.await.into_iter().flatten().collect()
+    fetches.await.into_iter().flatten().collect()
 }
 
+/// One row for each set. "State" is its lifecycle state in the catalog, if it is listed there. "Catalog" and "Revision"
+/// are the set's own report of whether it follows the catalog, and at which version. `text`, `nowrap` and `number` each
+/// add a column in that style.
 fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
     Table::of(sets)
         .text("Set", |set| &set.name)
@@ -42,7 +47,7 @@ fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
             html! { @if set.problems().is_empty() { (set.membership()) } @else { (badge("bad", set.membership())) } }
         })
         .number("Revision", SetStatus::revision)
-        .text("Problems", |set| with_code(&set.problems().join("; ")))
+        .text("Problems", |set| with_code_spans(&set.problems().join("; ")))
 }
 
 pub(super) fn tables(clusters: &[ClusterSets]) -> Markup {

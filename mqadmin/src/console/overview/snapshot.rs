@@ -86,8 +86,8 @@ impl Overview {
         }
         let table = Table::of(&groups)
             .text("Group", |group| group_link(&group.group))
-            .right_aligned("Members", |group| lag::members(group));
-        lag::columns(table, |group| &group.total)
+            .right_aligned("Members", |group| lag::member_count_cell(group));
+        lag::add_columns(table, |group| &group.total)
             .text("Lag history", |group| {
                 sparkline(&samples.times, samples.groups.series(&group.group), number)
             })

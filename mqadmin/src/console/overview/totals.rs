@@ -9,9 +9,11 @@ use crate::console::reading::StatsSnapshot;
 use crate::queries::brokers::number as figure;
 use crate::queries::topics::is_user_topic;
 
+/// The tile of messages that are not due yet. Its main number counts timed messages, which have a delivery time. A note
+/// adds those that use one of RocketMQ's fixed delay levels.
 fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     let mut timed = 0i64;
-    let mut by_level = 0i64;
+    let mut in_delay_levels = 0i64;
     let mut is_complete = snapshot.has_all_stats();
     for (_, stats) in snapshot.master_stats() {
         match stats.get("timerWaitingMessages").map(|text| text.parse()) {
@@ -19,9 +21,10 @@ fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
             // RocketMQ brokers and older mini-MQ brokers do not report this statistic.
             _ => is_complete = false,
         }
-        by_level = by_level.saturating_add(figure(stats, "delayWaitingMessages"));
+        in_delay_levels = in_delay_levels.saturating_add(figure(stats, "delayWaitingMessages"));
     }
-    let note = (by_level > 0).then(|| format!("and {} in delay levels", number(by_level)));
+    let note =
+        (in_delay_levels > 0).then(|| format!("and {} in delay levels", number(in_delay_levels)));
     tile(
         "Timed messages",
         html! { a href="/timers" { (total(timed, is_complete)) } },
@@ -29,6 +32,8 @@ fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     )
 }
 
+/// Renders all tiles. The second argument of `total` says whether every broker's data is included; if not, the sum is
+/// shown as a lower bound.
 pub(super) fn render(overview: &Overview) -> Markup {
     let snapshot = &overview.stats;
     let topics = overview
@@ -43,14 +48,14 @@ pub(super) fn render(overview: &Overview) -> Markup {
         overview.dead_letters.iter().map(|(_, count)| count).sum(),
         snapshot.has_all_masters() && overview.dead_letter_errors.is_empty(),
     );
-    let in_groups =
+    let group_count_note =
         |groups: usize| (groups > 0).then(|| format!("in {}", count(groups as i64, "group")));
     html! {
         dl.figures {
             (tile("Topics", html! { a href="/topics" { (topics) } }, None))
             (tile("Consumer groups", html! { a href="/groups?sort=name" { (groups) } }, None))
-            (tile("Lag", html! { a href="/groups" { (lag) } }, in_groups(lagging_groups)))
-            (tile("Dead letters", html! { a href="/dead-letters" { (dead_letters) } }, in_groups(overview.dead_letters.len())))
+            (tile("Lag", html! { a href="/groups" { (lag) } }, group_count_note(lagging_groups)))
+            (tile("Dead letters", html! { a href="/dead-letters" { (dead_letters) } }, group_count_note(overview.dead_letters.len())))
             (timers_tile(snapshot))
         }
     }
