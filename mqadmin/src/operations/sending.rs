@@ -1,4 +1,5 @@
-//! Sends one text message for a command or the web console, optionally with a trace record.
+//! Sends one text message for an `mqadmin` command or the web console. Optionally also publishes a trace record, which
+//! describes the send, to RocketMQ's message trace topic.
 
 use std::time::Instant;
 
@@ -10,22 +11,24 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::traces::TRACE_TOPIC;
 
-/// Group of the producer.
+/// The producer group in which `mqadmin` sends.
 pub(crate) const PRODUCER_GROUP: &str = "MQADMIN_PRODUCER";
 
 pub(crate) struct TextMessage<'m> {
     pub(crate) topic: &'m str,
     pub(crate) body: &'m str,
-    /// Separated by blanks.
+    /// The message keys, separated by whitespace.
     pub(crate) keys: &'m str,
-    /// May be empty.
+    /// Empty for a message without a tag.
     pub(crate) tag: &'m str,
+    /// The queue to send to. `None` lets the producer choose.
     pub(crate) queue: Option<MessageQueue>,
     pub(crate) is_traced: bool,
 }
 
 pub(crate) struct Sent {
     pub(crate) receipt: SendReceipt,
+    /// Set if the message was sent, but sending its trace record failed.
     pub(crate) trace_error: Option<Error>,
 }
 
@@ -40,7 +43,7 @@ pub(crate) fn with_keys_and_tag(message: Message, keys: &str, tag: &str) -> Mess
 }
 
 impl TextMessage<'_> {
-    /// Returns `None` in a dry run.
+    /// Sends the message with a temporary producer. In a dry run, sends nothing and returns `None`.
     pub(crate) async fn send(&self, cx: &Context) -> Result<Option<Sent>, Failure> {
         if cx.dry_run {
             return Ok(None);
@@ -54,7 +57,7 @@ impl TextMessage<'_> {
         } = *self;
         let message = with_keys_and_tag(Message::new(topic, body.to_owned()), keys, tag);
         let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
-        let (started, begin) = (text::now_ms(), Instant::now());
+        let (start_time_ms, stopwatch) = (text::now_ms(), Instant::now());
         let receipt = match &self.queue {
             Some(queue) => producer.send_to(queue, message).await?,
             None => producer.send(message).await?,
@@ -68,8 +71,8 @@ impl TextMessage<'_> {
                 keys: keys.to_owned(),
                 client_host: String::new(),
                 store_host: receipt.queue.broker_name.clone(),
-                time: started,
-                cost_ms: i64::try_from(begin.elapsed().as_millis()).unwrap_or(i64::MAX),
+                time: start_time_ms,
+                cost_ms: i64::try_from(stopwatch.elapsed().as_millis()).unwrap_or(i64::MAX),
                 success: true,
             };
             let record = trace.record(&receipt.id, &receipt.offset_id, body.len());

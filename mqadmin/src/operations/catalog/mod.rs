@@ -1,9 +1,12 @@
 //! Changes to a cluster that has a catalog: the cluster-wide store of settings, which the name servers keep and all
 //! broker sets (each a master and its slaves) follow.
 //!
-//! Most changes go through one master, the proposer, which validates them: see [`change_setting`] and `topics`.
-//! `applied` then waits for the other sets. `init` and `join` write directly to the name servers, with the result of
-//! `merge`.
+//! Most changes are sent to one master, the *proposer*, which validates them and proposes them to the name servers.
+//!
+//! - `topics` changes topics in that way, and [`change_setting`] changes other settings.
+//! - `applied` waits until all sets have applied a change.
+//! - `init` creates a catalog, and `join` adds a set to it. Both write directly to the name servers.
+//! - `merge` combines the sets' local settings into catalog entries for `init` and `join`.
 
 pub(crate) mod applied;
 pub(crate) mod init;
@@ -24,11 +27,13 @@ use crate::queries::catalog::{client, read};
 
 const MAX_ATTEMPTS: usize = 20;
 
-/// Changes a setting that a catalog shares between all sets. Without a catalog, each broker of the target is asked.
+/// Changes a setting by calling `send` with a broker's address. With a catalog, sends only to the proposer, and waits
+/// until the sets have applied the `changed` entries. Without a catalog, sends to each broker of `target`;
+/// `required_role` says whether those must be masters.
 pub(crate) async fn change_setting(
     cx: &Context,
     target: &Target,
-    needs: Needs,
+    required_role: Needs,
     changed: ChangedEntries<'_>,
     send: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Result<ApplyOutcome, Failure> {
@@ -36,7 +41,7 @@ pub(crate) async fn change_setting(
         send(&catalog.proposer).await?;
         return Ok(wait_until_applied(cx, &catalog, changed).await);
     }
-    let brokers = target.addrs(cx, needs).await?;
+    let brokers = target.addrs(cx, required_role).await?;
     let (done, failures) = cx.fan_out(&brokers, |addr| send(addr)).await?;
     Ok(ApplyOutcome {
         brokers: done.into_iter().map(|(addr, ())| addr.to_owned()).collect(),
@@ -60,6 +65,7 @@ async fn edit_catalog(
             return Ok(content.version);
         }
         let mut version = content.version.clone();
+        // There are several proposals only if the edits exceed the size limit of one.
         for proposal in content.proposals(edits) {
             match client.propose(&proposal).await {
                 Err(refusal) if refusal.reason == Reason::Conflict => continue 'attempts,

@@ -1,6 +1,6 @@
-//! Checks whether a broker set (a master and its slaves) can host a topic: whether it can keep messages for the topic's
-//! retention time, and run the filters attached to it. Sets can differ, because archives and filter servers are
-//! configured per set.
+//! Checks whether a broker set (a master and its slaves) can host a topic. The set must keep messages for the topic's
+//! retention time, which may need an *archive* (long-term storage). If a message filter is attached to the topic, the
+//! set also needs a *filter server*, the process that runs such filters. Both are configured per set.
 
 use std::collections::BTreeSet;
 
@@ -16,30 +16,34 @@ pub(super) struct SetCapabilities {
     /// The longest retention that the set supports, if it is limited.
     max_retention_hours: Option<i64>,
     /// The topics with filters that the set cannot run.
-    unfilterable: BTreeSet<String>,
+    unfilterable_topics: BTreeSet<String>,
 }
 
 impl SetCapabilities {
+    /// Asks the set's master what it supports. `session` gives access to the catalog, the cluster-wide store of
+    /// settings.
     pub(super) async fn query(
         session: &Session<'_>,
         set: &str,
-        master: &str,
+        master_addr: &str,
     ) -> Result<Self, Failure> {
         let MembershipReport {
             longest_hours: max_retention_hours,
             lacks_filter_server,
             ..
-        } = session.cx.admin.catalog_standing(master).await?;
-        let mut unfilterable = BTreeSet::new();
+        } = session.cx.admin.catalog_standing(master_addr).await?;
+        let mut unfilterable_topics = BTreeSet::new();
         if lacks_filter_server {
+            // Each attachment in the catalog binds a filter to a topic and a consumer group.
             for (name, entry) in session.all::<AttachmentEntry>()? {
-                unfilterable.extend(entry.into_attachment(&name).map(|attached| attached.topic));
+                unfilterable_topics
+                    .extend(entry.into_attachment(&name).map(|attached| attached.topic));
             }
         }
         Ok(Self {
             set: set.to_owned(),
             max_retention_hours,
-            unfilterable,
+            unfilterable_topics,
         })
     }
 
@@ -49,8 +53,8 @@ impl SetCapabilities {
 
     pub(super) fn check_retention(&self, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
         match (entry.reserved_hours(), self.max_retention_hours) {
-            (Some(hours), Some(longest)) if hours > longest => Err(Failure::Refused(format!(
-                "topic {topic} keeps its messages for {hours} hours, but set {} has no archive, and keeps its log for {longest}: restart it \
+            (Some(hours), Some(max_hours)) if hours > max_hours => Err(Failure::Refused(format!(
+                "topic {topic} keeps its messages for {hours} hours, but set {} has no archive, and keeps its log for {max_hours}: restart it \
                  with archiveLocation, or raise its fileReservedTime",
                 self.set
             ))),
@@ -59,7 +63,7 @@ impl SetCapabilities {
     }
 
     pub(super) fn check_filters(&self, topic: &str) -> Result<(), Failure> {
-        if self.unfilterable.contains(topic) {
+        if self.unfilterable_topics.contains(topic) {
             return Err(Failure::Refused(format!(
                 "a group filters topic {topic}, but set {} has no filter server: start mqfiltersrv for its brokers",
                 self.set

@@ -1,6 +1,8 @@
-//! A snapshot of all topics, from which a resize or drain is planned. It adds what the catalog (the cluster-wide store
-//! of settings) does not record: auto-created topics, which topics are consumed in order, and what each broker set
-//! supports.
+//! Collects the current state of all topics, to plan a resize of topics or the drain of a broker set (a master and its
+//! slaves).
+//!
+//! Topic settings come from the catalog, the cluster-wide store of settings. The masters are asked for what the catalog
+//! lacks: auto-created topics, which topics are consumed in order, and which features each set supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +21,7 @@ use crate::queries::placements::has_placements;
 pub(super) struct TopicsSnapshot {
     /// The catalog's topic entries, and synthesized entries for auto-created topics.
     pub(super) topics: BTreeMap<String, TopicEntry>,
+    /// The name servers' configuration of ordered topics, by topic.
     pub(super) order_configs: OrderConfigs,
     /// The capabilities of each set that has a master and is not retired.
     pub(super) running: BTreeMap<String, SetCapabilities>,
@@ -43,6 +46,7 @@ impl TopicsSnapshot {
                         snapshot.add_set(session, set, &addr).await?;
                     }
                 }
+                // Add all topic entries of the catalog. They replace those synthesized from the masters' answers.
                 snapshot.topics.extend(session.all()?);
                 Ok(snapshot)
             })
@@ -59,6 +63,7 @@ impl TopicsSnapshot {
             || self.consumed_in_order.contains(topic)
     }
 
+    /// Adds the topics and capabilities of one broker set, whose master is at `addr`.
     async fn add_set(
         &mut self,
         session: &Session<'_>,
@@ -66,12 +71,15 @@ impl TopicsSnapshot {
         addr: &str,
     ) -> Result<(), Failure> {
         let admin = &session.cx.admin;
+        // Brokers create a topic named after their set, one named after the cluster, and a reply topic. Skip these, and
+        // the other system, retry and dead-letter topics, for which `has_placements` is false.
         let system_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
         for (name, topic) in admin.full_topics(addr).await?.topic_config_table {
             if has_placements(&name) && !system_topics.contains(&&name) {
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
                 entry.sys_flag = topic.topic_sys_flag;
+                // Record the queues that the topic has on this set.
                 entry.place(&set, Placement::of(&topic));
             }
         }
