@@ -1,11 +1,14 @@
-//! The command-line options that select messages by a time range.
+//! The command-line options that select messages by the time at which they were stored. `Period` is `--begin` and
+//! `--end`. `RocketMqPeriod` has the same options under the names used by Apache RocketMQ's `mqadmin` (the "stock
+//! tool"). Each option is parsed as a `Moment`, an absolute or relative time, and both structs convert to a
+//! `TimeRange`.
 
 use clap::Args;
 
 use super::times::Moment;
 use crate::failure::Failure;
 
-/// Milliseconds since 1970. `None` leaves that side open.
+/// A range in milliseconds since 1970, with an exclusive end. `None` leaves that side open.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TimeRange {
     pub(crate) begin_ms: Option<i64>,
@@ -20,9 +23,10 @@ impl TimeRange {
         }
     }
 
+    /// Fails if the range ends before it begins. The option names are for the error message.
     fn check_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
         match (self.begin_ms, self.end_ms) {
-            // In RocketMQ's `mqadmin`, -1 means "no end", so a negative end is accepted.
+            // The end precedes the begin. Negative ends are exempt, because -1 means "no end" in RocketMQ's `mqadmin`.
             (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
                 "{begin_option} is after {end_option}, so no message can match"
             ))),
@@ -46,7 +50,7 @@ impl Period {
         TimeRange::between(self.begin.as_ref(), self.end.as_ref())
     }
 
-    pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
+    pub(crate) fn validated_range(&self) -> Result<TimeRange, Failure> {
         self.range().check_order("--begin", "--end")
     }
 }
@@ -67,7 +71,7 @@ impl RocketMqPeriod {
         TimeRange::between(self.begin.as_ref(), self.end.as_ref())
     }
 
-    pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
+    pub(crate) fn validated_range(&self) -> Result<TimeRange, Failure> {
         self.range()
             .check_order("--beginTimestamp", "--endTimestamp")
     }

@@ -395,7 +395,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         (Some(topic), None) => {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
-                let scan = QueueScan::within(cx, queue, args.period.checked()?).await?;
+                let scan = QueueScan::within(cx, queue, args.period.validated_range()?).await?;
                 // The callback returns whether to continue the scan.
                 scan.run(cx, |message| {
                     if tested.total() >= max_messages {

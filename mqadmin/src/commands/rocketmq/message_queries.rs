@@ -556,7 +556,7 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
             "--lastKey has no effect here: --end shows older messages".to_owned(),
         ));
     }
-    let TimeRange { begin_ms, end_ms } = args.period.checked()?;
+    let TimeRange { begin_ms, end_ms } = args.period.validated_range()?;
     let lookup = MessageLookup {
         topic: &args.topic,
         key: &args.key,
@@ -589,7 +589,7 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
 
 async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome {
     let (topic, id) = (&args.topic, &args.id);
-    let range = args.period.checked()?;
+    let range = args.period.validated_range()?;
     let has_cluster_or_period = args.cluster.is_some() || range != TimeRange::default();
     let member = selected_member(&args.recipient)?;
     if member.is_some() {

@@ -155,7 +155,7 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
         args.max.unwrap_or(usize::MAX),
     );
     refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
-    let range = args.period.checked()?;
+    let range = args.period.validated_range()?;
     // Mark the result as incomplete if a broker that may have the topic is down.
     cx.record_unreached_sets_of_topic(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
@@ -200,7 +200,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     if !route.readable.contains(&queue) {
         return Err(no_such_queue(&queue.topic));
     }
-    let mut scan = QueueScan::within(cx, &queue, args.period.checked()?).await?;
+    let mut scan = QueueScan::within(cx, &queue, args.period.validated_range()?).await?;
     scan.expression = Expression::Tags(&args.tags);
     let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
     let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);

@@ -48,7 +48,7 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
         cx,
         &args.trace_topic,
         id,
-        args.period.checked()?,
+        args.period.validated_range()?,
         args.max_num,
     )
     .await?;
