@@ -9,7 +9,7 @@ use rustix::termios::{self, LocalModes, OptionalActions, Termios};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
-/// A progress bar on a terminal, otherwise nothing.
+/// Creates a progress bar, which is drawn only on a terminal.
 pub(crate) fn bar(template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or(ProgressStyle::default_bar());
     ProgressBar::no_length().with_style(style)
@@ -27,23 +27,24 @@ pub(crate) fn width() -> Option<usize> {
 /// Ctrl-Z has suspended the process.
 pub(crate) async fn wait_for_quit() {
     let mut input_mode = UnbufferedInput::enable();
-    let typed = Arc::new(Notify::new());
-    let quit = typed.clone();
+    let quit_typed = Arc::new(Notify::new());
+    let quit_notifier = quit_typed.clone();
     // Use a thread, because reading the terminal cannot be interrupted. It ends with the process.
     std::thread::spawn(move || {
         let mut bytes = std::io::stdin().lock().bytes().map_while(Result::ok);
         if bytes.any(|key| key.eq_ignore_ascii_case(&b'q')) {
-            quit.notify_one();
+            quit_notifier.notify_one();
         }
     });
     loop {
         tokio::select! {
-            () = typed.notified() => return,
+            () = quit_typed.notified() => return,
             () = wait_for_signal(Signal::INT) => return,
             () = wait_for_signal(Signal::TERM) => return,
             () = wait_for_signal(Signal::HUP) => return,
             () = wait_for_signal(Signal::QUIT) => return,
             () = wait_for_signal(Signal::TSTP) => {
+                // Ctrl-Z: restore the terminal and suspend the process. Execution continues below when it is resumed.
                 drop(input_mode);
                 let _ = kill_process(getpid(), Signal::STOP);
                 input_mode = UnbufferedInput::enable();
@@ -65,11 +66,11 @@ struct UnbufferedInput(Termios);
 
 impl UnbufferedInput {
     fn enable() -> Option<Self> {
-        let before = termios::tcgetattr(std::io::stdin()).ok()?;
-        let mut now = before.clone();
-        now.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
-        termios::tcsetattr(std::io::stdin(), OptionalActions::Now, &now).ok()?;
-        Some(Self(before))
+        let original = termios::tcgetattr(std::io::stdin()).ok()?;
+        let mut unbuffered = original.clone();
+        unbuffered.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
+        termios::tcsetattr(std::io::stdin(), OptionalActions::Now, &unbuffered).ok()?;
+        Some(Self(original))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The time zone in which the tool prints and parses times.
+//! The time zone in which `mqadmin` prints and parses times.
 
 use std::sync::Once;
 
