@@ -9,7 +9,7 @@ use minimq_client::Error;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::placements::in_catalog;
+use crate::queries::placements::read_from_catalog;
 
 /// The number of write queues, by set name.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;
@@ -66,7 +66,7 @@ pub(crate) async fn check_queues(
     }
     let mut is_in_catalog = false;
     for catalog in cx.topology().await?.catalogs {
-        if let Ok(Some(copies)) = in_catalog(cx, &catalog, topic).await {
+        if let Ok(Some(copies)) = read_from_catalog(cx, &catalog, topic).await {
             is_in_catalog = true;
             queue_counts.extend(
                 copies.into_iter().map(|(set, config)| {

@@ -24,7 +24,7 @@ use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::options::confirmation;
 use crate::options::values::{WrongValue, integer, within};
-use crate::queries::placements::in_catalog;
+use crate::queries::placements::read_from_catalog;
 use crate::queries::topics::{has_priorities, reserve_hours};
 
 const DEFAULT_QUEUES: i32 = 8;
@@ -601,7 +601,9 @@ pub(crate) async fn delete_topic(
         Err(Error::TopicNotFound { .. })
     );
     match &catalog {
-        Some(catalog) => is_unknown &= !matches!(in_catalog(cx, catalog, topic).await, Ok(Some(_))),
+        Some(catalog) => {
+            is_unknown &= !matches!(read_from_catalog(cx, catalog, topic).await, Ok(Some(_)))
+        }
         None => cx.admin.check_name_server_access().await?,
     }
     let warning = is_unknown.then(|| {

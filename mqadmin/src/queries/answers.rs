@@ -1,5 +1,5 @@
-//! Recognizes the errors with which a RocketMQ server, or an older mini-MQ one, answers a request that it does not
-//! support.
+//! Helpers for servers' error responses: converts one into an `Error`, and recognizes those by which a RocketMQ server,
+//! or an older mini-MQ server, rejects a request that it does not support.
 
 use minimq_client::Error;
 use minimq_protocol::Command;
@@ -12,12 +12,14 @@ pub(crate) fn is_unsupported_request(error: &Error) -> bool {
     error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
 }
 
-/// For a request that any account may send: whether the error may mean that the broker does not support it. A denial
-/// counts, because access control lets only admins send unknown requests.
+/// Whether the error may mean that the broker does not support the request. Use this only for requests that every
+/// account is allowed to send. A broker that does not know a request code requires admin rights for it, so other
+/// accounts get "access denied" instead of "not supported".
 pub(super) fn may_be_unsupported(error: &Error) -> bool {
     is_unsupported_request(error) || is_denied(error)
 }
 
+/// Converts the error response of the server at `addr` into an `Error`.
 pub(super) fn refusal(addr: &str, answer: &Command) -> Error {
     Error::Refused {
         addr: addr.to_owned(),

@@ -26,12 +26,12 @@ impl View {
         }
     }
 
-    /// The body, or its beginning, in a form that suits it.
+    /// Renders `body` in this form. `body` may be truncated.
     pub(crate) fn show(self, body: &[u8]) -> String {
         match self {
-            Self::Json => indented(&String::from_utf8_lossy(body)),
+            Self::Json => indent_json(&String::from_utf8_lossy(body)),
             Self::Text => String::from_utf8_lossy(body).into_owned(),
-            Self::Hex => hex(body),
+            Self::Hex => hex_dump(body),
         }
     }
 }
@@ -40,10 +40,10 @@ impl View {
 const MAX_INDENT_DEPTH: usize = 16;
 
 /// Indents JSON by changing only the white space between tokens. Parsing would reorder members and round numbers.
-fn indented(json: &str) -> String {
+fn indent_json(json: &str) -> String {
     let mut out = String::new();
     let (mut depth, mut in_string, mut is_escaped) = (0usize, false, false);
-    let mut last = ' ';
+    let mut previous = ' ';
     for c in json.chars() {
         if in_string {
             in_string = is_escaped || c != '"';
@@ -54,33 +54,33 @@ fn indented(json: &str) -> String {
         if c.is_whitespace() {
             continue;
         }
-        let (has_opened, closes) = (matches!(last, '{' | '['), matches!(c, '}' | ']'));
-        depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        let (follows_opening, is_closing) = (matches!(previous, '{' | '['), matches!(c, '}' | ']'));
+        depth = (depth + usize::from(follows_opening)).saturating_sub(usize::from(is_closing));
         // Break the line after a comma, after an opening bracket and before a closing one, but keep `{}` and `[]`
         // together.
-        if last == ',' || has_opened != closes {
+        if previous == ',' || follows_opening != is_closing {
             out.push('\n');
             out.extend(std::iter::repeat_n("  ", depth.min(MAX_INDENT_DEPTH)));
-        } else if last == ':' {
+        } else if previous == ':' {
             out.push(' ');
         }
         out.push(c);
-        (last, in_string) = (c, c == '"');
+        (previous, in_string) = (c, c == '"');
     }
     out
 }
 
 /// A hex dump with 16 bytes per line: offset, hex digits and printable characters.
-fn hex(bytes: &[u8]) -> String {
+fn hex_dump(bytes: &[u8]) -> String {
     let mut out = String::new();
     for (number, line) in bytes.chunks(16).enumerate() {
         let digits: String = line.iter().map(|byte| format!("{byte:02x} ")).collect();
-        let letter = |byte: &u8| match byte {
+        let printable_or_dot = |byte: &u8| match byte {
             b' '..=b'~' => char::from(*byte),
             _ => '.',
         };
-        let letters: String = line.iter().map(letter).collect();
-        let _ = writeln!(out, "{:06x}  {digits:<48} {letters}", number * 16);
+        let printable: String = line.iter().map(printable_or_dot).collect();
+        let _ = writeln!(out, "{:06x}  {digits:<48} {printable}", number * 16);
     }
     out.pop();
     out

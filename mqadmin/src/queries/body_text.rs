@@ -1,4 +1,5 @@
-//! Formats message bodies as text or hexadecimal, and protocol bodies as JSON, for output.
+//! Formats data for `mqadmin`'s output: message bodies as text or hexadecimal, and the structured payloads of requests
+//! and answers as JSON.
 
 use std::borrow::Cow;
 
@@ -10,24 +11,25 @@ use crate::output::text;
 /// Maximum number of bytes of a binary body in text output. JSON output has all of them.
 const MAX_BINARY_BYTES: usize = 256;
 
-/// The body, if it is text that can be shown.
+/// The message body as a string, if it is UTF-8 and has no control characters other than whitespace.
 pub(crate) fn as_text(body: &[u8]) -> Option<&str> {
     std::str::from_utf8(body)
         .ok()
         .filter(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()))
 }
 
-/// A body for people: its text, or the start of its bytes in hexadecimal.
+/// Formats a message body for display: as text if it is printable, otherwise as its length and its first bytes in
+/// hexadecimal.
 pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
     as_text(body).map_or_else(
         || {
-            let more = if body.len() > MAX_BINARY_BYTES {
+            let ellipsis = if body.len() > MAX_BINARY_BYTES {
                 "…"
             } else {
                 ""
             };
             format!(
-                "({}, binary) {}{more}",
+                "({}, binary) {}{ellipsis}",
                 text::count(body.len(), "byte"),
                 to_hex(&body[..body.len().min(MAX_BINARY_BYTES)])
             )
@@ -41,7 +43,8 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
     minimq_protocol::hex::encode(bytes).to_ascii_lowercase()
 }
 
-/// A body of the protocol as standard JSON.
+/// Converts the payload of a request or answer to standard JSON, as opposed to the Fastjson dialect that RocketMQ uses.
+/// Returns `Null` on failure.
 pub(crate) fn json_of(body: &impl ToJson) -> Value {
     serde_json::from_slice(&json::encode(body, Flavour::Standard)).unwrap_or_default()
 }

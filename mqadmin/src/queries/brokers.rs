@@ -8,18 +8,19 @@ use minimq_protocol::header::MINIMQ_VERSION;
 use super::parse_properties;
 use crate::connection::context::Context;
 
-/// The first number of a rate such as "12.3 12.1 11.9".
-pub(crate) fn first_rate(table: &BTreeMap<String, String>, key: &str) -> f64 {
-    table
+/// Parses the first number of a value such as "12.3 12.1 11.9", which lists a rate over increasingly long time windows.
+/// Returns 0 if the value is absent or malformed.
+pub(crate) fn first_rate(stats: &BTreeMap<String, String>, key: &str) -> f64 {
+    stats
         .get(key)
         .and_then(|text| text.split_whitespace().next())
         .and_then(|n| n.parse().ok())
         .unwrap_or(0.0)
 }
 
-/// An integer from the table; 0 if it is absent or malformed.
-pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
-    table
+/// Parses an integer value; 0 if it is absent or malformed.
+pub(crate) fn number(stats: &BTreeMap<String, String>, key: &str) -> i64 {
+    stats
         .get(key)
         .and_then(|text| text.trim().parse().ok())
         .unwrap_or(0)
@@ -27,9 +28,9 @@ pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
 
 /// The RocketMQ protocol version that a broker speaks, followed by its mini-MQ version if it has one. The result has no
 /// spaces, because scripts split rows at them.
-pub(crate) fn version(table: &BTreeMap<String, String>) -> String {
-    let protocol = table.get("brokerVersionDesc").cloned().unwrap_or_default();
-    match table.get(MINIMQ_VERSION) {
+pub(crate) fn version(stats: &BTreeMap<String, String>) -> String {
+    let protocol = stats.get("brokerVersionDesc").cloned().unwrap_or_default();
+    match stats.get(MINIMQ_VERSION) {
         Some(minimq_version) => format!("{protocol}/minimq-{minimq_version}"),
         None => protocol,
     }

@@ -266,9 +266,9 @@ fn check_stats(node: &Node, thresholds: Thresholds, findings: &mut Vec<Finding>)
     };
     let set = &node.broker.address.broker_name;
     findings.extend(clocks::examine(node, thresholds.clock));
-    dedup::short_windows(&node.title(), stats, findings);
+    dedup::find_short_windows(&node.title(), stats, findings);
     findings.extend(
-        losses::listed_in(set, stats)
+        losses::parse_losses(set, stats)
             .iter()
             .map(lost_messages_finding),
     );

@@ -1,5 +1,6 @@
-//! Evaluates a broker's disk usage from its runtime stats. mini-MQ brokers also warn by themselves, but RocketMQ
-//! brokers only report their usage.
+//! Evaluates a broker's disk usage, a fraction from 0 to 1, from its runtime stats. `mqadmin` needs its own thresholds
+//! because Apache RocketMQ brokers report only their usage, and no warnings. `forecast` predicts disk usage, and
+//! `purge` covers the disk space that purging a topic frees.
 
 mod forecast;
 mod purge;
@@ -7,13 +8,15 @@ mod purge;
 use std::collections::BTreeMap;
 
 pub(crate) use forecast::{Forecast, forecasts};
-pub(crate) use purge::space_after_purge;
+pub(crate) use purge::estimate_reclaim;
 
-/// Usage at or above this fraction is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
-pub(crate) const HIGH: f64 = 0.75;
-pub(super) const FULL: f64 = 0.88;
+/// Usage at or above this is highlighted. By default, brokers start to delete log files at this usage.
+pub(crate) const HIGH_USAGE: f64 = 0.75;
+/// Usage at or above this is shown in red. It also counts as full for a broker that does not report whether it is.
+pub(super) const FULL_USAGE: f64 = 0.88;
 /// A usage this close to the broker's limit is an error.
 const LIMIT_MARGIN: f64 = 0.05;
+/// The usage at which a broker refuses messages, unless it is configured otherwise.
 const DEFAULT_LIMIT: f64 = 0.90;
 
 /// The used fraction of the commit log's or the consume queues' disk, whichever is higher.
@@ -24,8 +27,9 @@ pub(super) fn usage(stats: &BTreeMap<String, String>) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// The usage at which a broker with this configuration refuses messages, if `usage` is near it.
-pub(super) fn near_limit(usage: f64, config: &BTreeMap<String, String>) -> Option<f64> {
+/// Returns the broker's limit (the usage at which it refuses messages) if `usage` is within `LIMIT_MARGIN` of it, or
+/// above it.
+pub(super) fn limit_if_near(usage: f64, config: &BTreeMap<String, String>) -> Option<f64> {
     // The key accepts both percentages and fractions.
     let limit = match config
         .get("diskSpaceWarningLevelRatio")

@@ -8,7 +8,7 @@ use minimq_protocol::properties::name as property;
 
 use crate::connection::context::Context;
 
-/// What became of a message that a group has sent back.
+/// What became of a message that a group has failed to consume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureOutcome {
     /// The message was redelivered, or waits for redelivery.
@@ -16,7 +16,8 @@ pub(crate) enum FailureOutcome {
     DeadLetter,
 }
 
-/// `None` if no copy shows that the group of `track` has failed on the message.
+/// `track` names the group, and gives its consumption state for `message`. Returns `None` if there is no sign that the
+/// group has failed on the message.
 pub(crate) async fn failure_outcome(
     cx: &Context,
     message: &Delivery,
@@ -26,10 +27,11 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // The highest retry count among the message's later copies in `topic`. `RETRY_TOPIC` holds a copy's original topic.
-    // All groups share the delay and timer topics, so there `real_topic` selects the copies bound for this group.
-    let max_retries_in = async |topic: &str, real_topic: Option<&str>| {
-        // Most groups have no dead letters, and so no such topic.
+    // Returns the highest retry count among the message's later copies in `topic`. A copy's property `RETRY_TOPIC`
+    // holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay. All groups share the delay
+    // and timer topics, so there `destination` selects the copies bound for this group's retry topic.
+    let max_retries_in = async |topic: &str, destination: Option<&str>| {
+        // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx
             .admin
             .copies_by_unique_id(topic, &id)
@@ -43,7 +45,7 @@ pub(crate) async fn failure_outcome(
                             .property(property::RETRY_TOPIC)
                             .unwrap_or(record.topic()),
                     )
-                && real_topic.is_none_or(|real| copy.property(property::REAL_TOPIC) == Some(real))
+                && destination.is_none_or(|real| copy.property(property::REAL_TOPIC) == Some(real))
         });
         later_copies
             .map(|copy| copy.record().reconsume_times())
@@ -51,15 +53,16 @@ pub(crate) async fn failure_outcome(
     };
     let retry_topic = name::retry_topic(&track.group);
     let dead_letter_retries = max_retries_in(&name::dlq_topic(&track.group), None).await;
-    for (topic, real_topic) in [
+    for (topic, destination) in [
         (&*retry_topic, None),
         (name::SCHEDULE_TOPIC, Some(&*retry_topic)),
         (name::TIMER_TOPIC, Some(&*retry_topic)),
     ] {
-        // A replayed dead letter has a retry copy with the same count, hence `>=`.
-        if max_retries_in(topic, real_topic)
+        // The message counts as retried if it has a retry copy and no dead letter with a higher count. Equal counts
+        // mean that an operator has replayed the dead letter.
+        if max_retries_in(topic, destination)
             .await
-            .is_some_and(|copy| Some(copy) >= dead_letter_retries)
+            .is_some_and(|retries| Some(retries) >= dead_letter_retries)
         {
             return Some(FailureOutcome::Retried);
         }

@@ -10,15 +10,16 @@ use minimq_protocol::internal::LOST_MESSAGES;
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// What a group has lost of one topic at one broker.
+/// The unconsumed messages that a group has lost in one topic at one broker.
 pub(crate) struct Loss {
     pub(crate) group: String,
     pub(crate) topic: String,
     pub(crate) description: String,
 }
 
-/// The losses in a broker's runtime table, or in the fields of an answer.
-pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec<Loss> {
+/// Parses the entries `lostMessages.TOPIC@GROUP` → count, and ignores all others. `entries` is a broker's runtime
+/// stats, or the header fields of its answer to `GET_CONSUME_STATS`.
+pub(crate) fn parse_losses(broker: &str, entries: &BTreeMap<String, String>) -> Vec<Loss> {
     let parse = |(key, count): (&String, &String)| {
         let (topic, group) = key.strip_prefix(LOST_MESSAGES)?.split_once('@')?;
         let messages = text::count(count.parse::<i64>().ok()?, "unread message");
@@ -28,12 +29,13 @@ pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec
             description: format!("group {group} has lost {messages} of {topic} at {broker}"),
         })
     };
-    runtime.iter().filter_map(parse).collect()
+    entries.iter().filter_map(parse).collect()
 }
 
 /// A group's losses at all masters. Masters that do not answer are skipped.
-pub(crate) async fn of_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
+pub(crate) async fn fetch_for_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
     let mut masters = cx.list_brokers(cluster).await.unwrap_or_default();
+    // A master has the broker id 0.
     masters.retain(|broker| broker.id == 0);
     let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
     let answers = cx.map_concurrently(&masters, async |master| {
@@ -42,7 +44,7 @@ pub(crate) async fn of_group(cx: &Context, group: &str, cluster: Option<&str>) -
             .ext
             .iter()
             .map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Some(listed_in(&master.broker_name, &fields.collect()))
+        Some(parse_losses(&master.broker_name, &fields.collect()))
     });
     answers.await.into_iter().flatten().flatten().collect()
 }

@@ -7,7 +7,8 @@ use minimq_protocol::body::{ClientVersions, ConsumerConnection, FullConsumerConn
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Combines what the brokers report about the members of a group. A member needs to be connected to only one of them.
+/// Merges the member lists of all the group's brokers, or reads only that of `broker`. A member is listed if it is
+/// connected to any of them. Failed requests are ignored unless all fail.
 pub(crate) async fn all_connections(
     cx: &Context,
     group: &str,
@@ -26,27 +27,29 @@ pub(crate) async fn all_connections(
         })
         .await;
     let (mut merged, mut last_error, mut has_answer) = (ConsumerConnection::default(), None, false);
-    let mut extras = ClientVersions::default();
+    let mut client_versions = ClientVersions::default();
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
-            Ok(part) => {
+            Ok(report) => {
                 has_answer = true;
-                for (client, version) in part.extras.client_versions.iter().flatten() {
-                    extras.insert(client, version);
+                // `base` is RocketMQ's standard answer, and `extras` adds the clients' versions.
+                for (client, version) in report.extras.client_versions.iter().flatten() {
+                    client_versions.insert(client, version);
                 }
-                let part = Arc::unwrap_or_clone(part.base);
-                for connection in part.connection_set {
+                let base = Arc::unwrap_or_clone(report.base);
+                for connection in base.connection_set {
                     let known = merged.connection_set.iter();
                     if !known.clone().any(|c| c.client_id == connection.client_id) {
                         merged.connection_set.push(connection);
                     }
                 }
-                merged.subscription_table.extend(part.subscription_table);
-                merged.consume_type = merged.consume_type.or(part.consume_type);
-                merged.message_model = merged.message_model.or(part.message_model);
-                merged.consume_from_where = merged.consume_from_where.or(part.consume_from_where);
+                merged.subscription_table.extend(base.subscription_table);
+                merged.consume_type = merged.consume_type.or(base.consume_type);
+                merged.message_model = merged.message_model.or(base.message_model);
+                merged.consume_from_where = merged.consume_from_where.or(base.consume_from_where);
             }
             Err(error) => {
+                // An error without a result code is not a refusal by the broker, so report the broker as unreachable.
                 if error.code().is_none() {
                     cx.reach.record_unanswered(addr);
                 }
@@ -61,7 +64,7 @@ pub(crate) async fn all_connections(
         Some(error) if !has_answer => Err(error.into()),
         _ => Ok(FullConsumerConnection {
             base: merged.into(),
-            extras,
+            extras: client_versions,
         }),
     }
 }

@@ -7,23 +7,28 @@ use crate::connection::context::Context;
 
 use crate::output::text;
 
-/// The offset of the first message that a member has not finished.
+/// The offset of the first message that a consumer has not finished, according to the consumer's own report on the
+/// queue. If it holds no such message, this is its committed offset.
 pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {
     // Ordered Java consumers report the messages in their handler (`transaction_*`) separately from the waiting ones
     // (`cached_*`).
-    let held = [
+    let counts_and_min_offsets = [
         (queue.cached_msg_count, queue.cached_msg_min_offset),
         (
             queue.transaction_msg_count,
             queue.transaction_msg_min_offset,
         ),
     ];
-    let held = held.into_iter().filter(|(count, _)| *count > 0);
-    let first = held.map(|(_, first)| first);
+    let non_empty = counts_and_min_offsets
+        .into_iter()
+        .filter(|(count, _)| *count > 0);
+    let first = non_empty.map(|(_, first)| first);
     let first = first.filter(|first| *first >= queue.commit_offset).min();
     first.unwrap_or(queue.commit_offset)
 }
 
+/// Reads the message at exactly this queue offset, whatever its tag. Returns `None` if the broker does not return that
+/// message.
 pub(crate) async fn message_at(
     cx: &Context,
     queue: &MessageQueue,
@@ -45,6 +50,6 @@ pub(crate) fn describe_message(message: Option<&Delivery>, offset: i64) -> Strin
         "" => "no key".to_owned(),
         keys => format!("key {keys}"),
     };
-    let words = format!("message {} ({keys}) at offset {offset}", message.id());
-    text::one_line(&words, usize::MAX)
+    let description = format!("message {} ({keys}) at offset {offset}", message.id());
+    text::one_line(&description, usize::MAX)
 }

@@ -65,8 +65,8 @@ impl BrokerState {
 
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self.disk_usage() {
-            disk if self.state.is_healthy() && disk >= disk::FULL => Some(Colour::Red),
-            disk if self.state.is_healthy() && disk >= disk::HIGH => Some(Colour::Yellow),
+            disk if self.state.is_healthy() && disk >= disk::FULL_USAGE => Some(Colour::Red),
+            disk if self.state.is_healthy() && disk >= disk::HIGH_USAGE => Some(Colour::Yellow),
             _ => self.state.colour(),
         }
     }
@@ -74,7 +74,7 @@ impl BrokerState {
     pub(crate) fn health_label(&self) -> &'static str {
         match self.state {
             _ if self.is_disk_full() => "DISK FULL",
-            _ if self.state.is_healthy() && self.disk_usage() >= disk::HIGH => "DISK HIGH",
+            _ if self.state.is_healthy() && self.disk_usage() >= disk::HIGH_USAGE => "DISK HIGH",
             _ => self.state.label(),
         }
     }
@@ -82,8 +82,10 @@ impl BrokerState {
     /// Whether the broker refuses messages for lack of disk space. An Apache RocketMQ broker does not report this, so
     /// its disk usage is compared with a default limit instead.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.stat("diskFull")
-            .map_or_else(|| self.disk_usage() >= disk::FULL, |value| value == "true")
+        self.stat("diskFull").map_or_else(
+            || self.disk_usage() >= disk::FULL_USAGE,
+            |value| value == "true",
+        )
     }
 
     /// The broker's name, address and problem. `None` if it is healthy.

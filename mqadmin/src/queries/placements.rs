@@ -15,18 +15,19 @@ use crate::connection::topology::CatalogView;
 /// A topic's configuration, by set name.
 pub(crate) type TopicBySet = BTreeMap<String, FullTopic>;
 
-/// Whether the catalog manages this topic's queues. Each set manages those of system, retry and dead-letter topics
-/// itself.
+/// Whether the catalog manages this topic's queues. False for system, retry and dead-letter topics, which each set
+/// manages locally.
 pub(crate) fn has_placements(topic: &str) -> bool {
     !name::is_system_topic(topic) && !is_retry_or_dlq_topic(topic)
 }
 
 /// The topic's configuration at each set. `None` if the catalog has no entry for it.
-pub(crate) async fn in_catalog(
+pub(crate) async fn read_from_catalog(
     cx: &Context,
     catalog: &CatalogView,
     name: &str,
 ) -> Result<Option<TopicBySet>, Error> {
+    // `proposer` is the address of the master through which mqadmin reads and changes the catalog.
     let Some(entry) = cx.admin.topic_entry(&catalog.proposer, name).await? else {
         return Ok(None);
     };
@@ -57,6 +58,7 @@ pub(crate) async fn read_auto_created(
 ) -> TopicBySet {
     let sets = Vec::from_iter(&catalog.sets);
     let found = cx.map_concurrently(&sets, async |&(set, view)| {
+        // Skip a set if it has no master, the request fails, or the topic does not exist there.
         Some((set.clone(), find(cx, view.master()?, name).await.ok()??))
     });
     found.await.into_iter().flatten().collect()

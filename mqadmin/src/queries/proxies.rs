@@ -1,4 +1,4 @@
-//! Reads the state of the proxies from the name servers, to which each proxy reports periodically.
+//! Reads the state of the gRPC proxies from the name servers, to which each proxy reports periodically.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
@@ -15,15 +15,18 @@ pub(crate) struct ProxyState {
 }
 
 impl ProxyState {
+    /// Derives the state from a name server's record of the proxy.
     fn new(known: KnownProxy) -> Self {
         let mut report = known.report;
         let state = if known.is_away {
+            // The proxy stopped reporting without a graceful shutdown, so its counts are stale.
             (report.connections, report.clients) = (0, 0);
             Health::Unreachable(format!(
                 "it no longer reports to the name servers; its last report is {} s old",
                 known.silent_ms / 1000
             ))
         } else {
+            // `trouble` is the problem, if any, that keeps the proxy from serving new clients.
             let mut problems = ProblemList::from_reason(report.trouble.take());
             problems.extend(report.warnings.take().into_iter().flatten());
             Health::Reported(problems)
@@ -31,7 +34,7 @@ impl ProxyState {
         Self { state, report }
     }
 
-    pub(crate) fn health(&self) -> &'static str {
+    pub(crate) fn health_label(&self) -> &'static str {
         if self.report.is_stopping && self.state.is_healthy() {
             "STOPPING"
         } else {
@@ -53,7 +56,8 @@ pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
         .filter_map(|answer| ProxyList::from_json(&answer.ok()?.body).ok())
         .flat_map(|list| list.proxies)
         .collect();
-    // Keep the freshest report of each proxy: it works as long as it reaches one name server.
+    // Several name servers may list the same proxy. Keep only its freshest report, because a proxy counts as alive as
+    // long as it reaches any name server.
     known.sort_by_cached_key(|proxy| (proxy.report.addr.clone(), proxy.is_away, proxy.silent_ms));
     known.dedup_by(|a, b| a.report.addr == b.report.addr);
     known.into_iter().map(ProxyState::new).collect()

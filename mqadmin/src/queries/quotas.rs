@@ -8,8 +8,8 @@ use super::answers::is_unsupported_request;
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 
-/// A quota counts as limiting for this long after it has refused or held a request.
-const RECENT_MS: i64 = 60_000;
+/// A quota counts as *limiting* (currently throttling clients) for this long after it has refused or delayed a request.
+const LIMITING_WINDOW_MS: i64 = 60_000;
 
 /// A quota at one broker.
 pub(crate) struct Quota {
@@ -22,7 +22,9 @@ pub(crate) struct Quota {
 
 impl Quota {
     pub(crate) fn is_limiting(&self) -> bool {
-        self.usage.limited_ago_ms.is_some_and(|ago| ago < RECENT_MS)
+        self.usage
+            .limited_ago_ms
+            .is_some_and(|ago| ago < LIMITING_WINDOW_MS)
     }
 
     pub(crate) fn broker_label(&self) -> String {
@@ -42,9 +44,8 @@ pub(super) async fn usage_at(cx: &Context, addr: &str) -> Result<Vec<QuotaUsage>
     }
 }
 
-/// The quotas at these brokers, the limiting ones first, and the errors of brokers that did not answer. `registered`
-/// supplies the brokers' names. A slave has the same quotas as its master, so they are listed only if they have been
-/// used there, or if no other broker was asked.
+/// Queries the brokers at `addrs`. Returns their quotas, the limiting ones first, and an error message for each broker
+/// that did not answer. `registered` is the name servers' broker list, which supplies names and ids (0 is a master).
 pub(crate) async fn quotas_at(
     cx: &Context,
     addrs: &[String],
@@ -61,6 +62,8 @@ pub(crate) async fn quotas_at(
             usage,
         }));
     }
+    // A slave has the same quotas as its master. To avoid duplicates, list a slave's quota only if it has been used
+    // there, or if that slave is the only broker queried.
     all.retain(|quota| !quota.is_at_slave || quota.usage.used > 0 || addrs.len() == 1);
     all.sort_by_key(|quota| !quota.is_limiting());
     Ok((all, failures))

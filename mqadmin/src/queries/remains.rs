@@ -1,21 +1,25 @@
-//! Formats the counts of messages, such as unconsumed ones, that are still left at a broker and keep its queues from
-//! being removed in a resize or retirement.
+//! Formats the counts of messages that are still left at a broker set (a master and its slaves), such as unconsumed
+//! ones. These messages block the removal of queues when a topic is shrunk or the set is taken out of the cluster.
 
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 
 use crate::output::text;
 
 /// Maximum number of items listed in a summary.
-const MAX_NAMED: usize = 20;
+const MAX_LISTED_ITEMS: usize = 20;
 
-/// One line, such as `lag: 3 of billing in Orders (until 2026-12-24 13:00:00)`.
+/// Lists the items on one line, each as `KIND: COUNT of GROUP in TOPIC (until TIME)`, such as
+/// `lag: 3 of billing in Orders`. Parts that an item lacks are omitted. `TIME` is when the last of its messages is due
+/// or expires.
 pub(crate) fn summary(items: &[RemainingMessages]) -> String {
     let describe = |item: &RemainingMessages| {
         let group = item.group.iter().map(|group| format!(" of {group}"));
         let topic = item.topic.iter().map(|topic| format!(" in {topic}"));
-        let end = item
+        let until = item
             .ends_ms
             .map(|ms| format!(" (until {})", text::time_or_na(ms)));
+        // A count is unknown if the messages are out of the broker's reach: in a previous data folder ("store") of the
+        // set, or in the archive (tiered storage).
         let count = match item.is_count_unknown {
             true if item.kind == RemainsKind::Lag => "an unknown number (the set has come back with an empty store, and its earlier one may have messages)".to_owned(),
             true => "an unknown number (the archive does not answer, or another store wrote it: see `mqbroker --restore-archive`)".to_owned(),
@@ -24,9 +28,17 @@ pub(crate) fn summary(items: &[RemainingMessages]) -> String {
         format!(
             "{}: {count}{}",
             item.kind,
-            String::from_iter(group.chain(topic).chain(end))
+            String::from_iter(group.chain(topic).chain(until))
         )
     };
-    let more = (items.len() > MAX_NAMED).then(|| format!("{} more", items.len() - MAX_NAMED));
-    Vec::from_iter(items.iter().take(MAX_NAMED).map(describe).chain(more)).join(", ")
+    let more = (items.len() > MAX_LISTED_ITEMS)
+        .then(|| format!("{} more", items.len() - MAX_LISTED_ITEMS));
+    Vec::from_iter(
+        items
+            .iter()
+            .take(MAX_LISTED_ITEMS)
+            .map(describe)
+            .chain(more),
+    )
+    .join(", ")
 }

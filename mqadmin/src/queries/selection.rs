@@ -75,7 +75,7 @@ impl Selection {
             until_ms: end_ms,
             tags,
             sql: content.sql.clone(),
-            where_filter: content.condition.as_ref().map(WhereFilter::start),
+            where_filter: content.condition.as_ref().map(WhereFilter::new_evaluator),
             has_warned_of_mismatches: Cell::new(false),
             unreadable: RefCell::default(),
             text: content.text.as_deref().unwrap_or_default().to_owned(),

@@ -15,23 +15,32 @@ pub(crate) struct Rate {
 impl Rate {
     fn add(self, data: &BrokerStatsData) -> Self {
         // If the day's count is still zero, fall back to the hour's, and then to the minute's.
-        let day = [&data.stats_day, &data.stats_hour, &data.stats_minute]
+        let day_count = [&data.stats_day, &data.stats_hour, &data.stats_minute]
             .into_iter()
             .map(|item| item.sum)
             .find(|sum| *sum != 0);
         Self {
             tps: self.tps + data.stats_minute.tps,
-            last_day_count: self.last_day_count + day.unwrap_or(0),
+            last_day_count: self.last_day_count + day_count.unwrap_or(0),
         }
     }
 }
 
-/// Adds up a statistic of all masters of a topic. A master without it counts as 0.
-pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str) -> Rate {
+/// Sums a statistic over the brokers at the addresses `masters`. `stats_name` is RocketMQ's name for the statistic,
+/// such as `TOPIC_PUT_NUMS`, and `stats_key` is its subject, such as a topic. A failed request counts as 0.
+pub(crate) async fn rate(
+    cx: &Context,
+    masters: &[String],
+    stats_name: &str,
+    stats_key: &str,
+) -> Rate {
     let answers = cx
-        .map_concurrently(masters, |addr| cx.admin.broker_stats(addr, kind, key))
+        .map_concurrently(masters, |addr| {
+            cx.admin.broker_stats(addr, stats_name, stats_key)
+        })
         .await;
     for (addr, answer) in masters.iter().zip(&answers) {
+        // An error without a result code is not a refusal by the broker, so report the broker as unreachable.
         if answer.as_ref().is_err_and(|error| error.code().is_none()) {
             cx.reach.record_unanswered(addr);
         }
@@ -42,6 +51,7 @@ pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str
         .fold(Rate::default(), Rate::add)
 }
 
+/// The addresses of the masters (broker id 0) that host `topic`.
 pub(crate) async fn masters_of(cx: &Context, topic: &str) -> Result<Vec<String>, Error> {
     let route = cx.admin.topic_route(topic).await?;
     let brokers = route.data.broker_datas.iter();

@@ -5,8 +5,8 @@ use minimq_protocol::body::WaitingMessage;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// The `max` messages that are due first, and an error message for each broker that could not be read. Fails if none
-/// could.
+/// Returns the `max` messages that are due first, and an error message for each broker that could not be queried. `key`
+/// selects only messages with that key or id. Fails if every broker fails.
 pub(crate) async fn fetch_timed_messages(
     cx: &Context,
     topic: &str,
@@ -14,6 +14,7 @@ pub(crate) async fn fetch_timed_messages(
     max: usize,
 ) -> Result<(Vec<WaitingMessage>, Vec<String>), Failure> {
     let brokers = cx.admin.topic_route(topic).await?.data.broker_datas.clone();
+    // Broker id 0 is the master.
     let answers = cx.map_concurrently(&brokers, async |broker| match broker.broker_addrs.get(&0) {
         Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
         None => Err(Failure::Refused(format!(

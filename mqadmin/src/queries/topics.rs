@@ -10,12 +10,15 @@ use crate::connection::context::BrokerAddress;
 /// The broker configuration keys that set how long messages are kept.
 pub(crate) const RETENTION_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
 
-/// Whether brokers create this topic for themselves: a reserved one, or one with the name of a broker or cluster.
+/// Whether brokers create this topic for themselves: a system topic, a topic named after a broker or cluster, or a
+/// cluster's topic for request-reply messaging (`CLUSTER_REPLY_TOPIC`).
 pub(crate) fn is_broker_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
     let is_named_after = |broker: &BrokerAddress| {
-        let reply = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
-        let reply = reply.and_then(|start| start.strip_suffix('_'));
-        topic == broker.broker_name || topic == broker.cluster || reply == Some(&broker.cluster)
+        let without_postfix = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
+        let reply_cluster = without_postfix.and_then(|prefix| prefix.strip_suffix('_'));
+        topic == broker.broker_name
+            || topic == broker.cluster
+            || reply_cluster == Some(&broker.cluster)
     };
     name::is_system_topic(topic) || brokers.iter().any(is_named_after)
 }
@@ -36,7 +39,8 @@ pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
         .ok()
 }
 
-/// Whether each queue of the topic stands for a priority, so that all brokers need the same number of queues.
+/// Whether this is a priority topic. Each queue id then stands for one priority level, so the topic must have the same
+/// number of queues at all brokers.
 pub(crate) fn has_priorities(topic: &FullTopic) -> bool {
     topic.extras.message_type() == Some("PRIORITY")
 }

@@ -28,10 +28,12 @@ pub(crate) async fn trace_of(
     let found = cx.admin.messages_by_key(lookup).await?;
     let bodies = found.iter().map(|message| {
         let body = String::from_utf8_lossy(message.body()).into_owned();
+        // The sender (born host) of a trace message is the client that was traced.
         (body, message.born_host().ip().to_string())
     });
     let trace = read_traces(bodies, id);
     if trace.sends.is_empty() && trace.consumptions.is_empty() {
+        // The text begins with RocketMQ's wording and result code for a query that finds nothing.
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {topic} holds no trace of {id}"
         )));

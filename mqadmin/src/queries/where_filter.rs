@@ -29,33 +29,39 @@ impl WhereFilter {
         self.0.text()
     }
 
-    pub(crate) fn start(&self) -> WhereEvaluator {
+    pub(crate) fn new_evaluator(&self) -> WhereEvaluator {
         WhereEvaluator {
             expression: self.0.clone(),
-            tally: RefCell::default(),
+            mismatch_counter: RefCell::default(),
         }
     }
 }
 
-/// Evaluates an expression on messages, and counts its mismatches: values that it could not compare.
+/// Evaluates an expression on messages, and counts *mismatches*: values that the expression could not compare, as
+/// opposed to values for which it is false.
 pub(crate) struct WhereEvaluator {
     pub(crate) expression: WhereExpression,
-    tally: RefCell<MismatchCounter>,
+    mismatch_counter: RefCell<MismatchCounter>,
 }
 
 impl WhereEvaluator {
+    /// Whether the message passes the filter.
     pub(crate) fn keeps(&self, message: &MessageView) -> Result<bool, UnreadableBody> {
-        self.expression
-            .keeps(message, DEFAULT_MAX_BODY, &mut self.tally.borrow_mut())
+        self.expression.keeps(
+            message,
+            DEFAULT_MAX_BODY,
+            &mut self.mismatch_counter.borrow_mut(),
+        )
     }
 
     pub(crate) fn mismatches(&self) -> MismatchReport {
-        self.expression.mismatches(&self.tally.borrow())
+        self.expression.mismatches(&self.mismatch_counter.borrow())
     }
 
-    /// A line for each kind of mismatch, and for each name that was never found.
+    /// Hints for the user: a line for each kind of mismatch, and for each JSON path or property in the expression that
+    /// no message had.
     pub(crate) fn hints(&self) -> Vec<String> {
-        let absences = self.expression.never_found(&self.tally.borrow());
+        let absences = self.expression.never_found(&self.mismatch_counter.borrow());
         self.mismatches().descriptions().chain(absences).collect()
     }
 }

@@ -55,7 +55,7 @@ impl Trial {
     /// cannot be read.
     pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
         let mut trial = Self {
-            evaluator: condition.start(),
+            evaluator: condition.new_evaluator(),
             verdicts: RefCell::default(),
             read_error: None,
         };

@@ -339,7 +339,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     let mut tested = match (&args.condition, &args.module) {
         (Some(condition), _) => FilterRun::new(
             condition.text().to_owned(),
-            TestedFilter::Expression(condition.start().into()),
+            TestedFilter::Expression(condition.new_evaluator().into()),
         ),
         (None, Some(module)) => FilterRun::load(cx, args, module).await?,
         (None, None) => {

@@ -25,7 +25,7 @@ use crate::operations::risks::{Caller, has_ignored_exponential_settings, warn_of
 use crate::operations::topic_plan::TopicPlan;
 use crate::operations::topics::{changes_text, prefixed_changes};
 use crate::output::report::Report;
-use crate::queries::placements::{TopicBySet, in_catalog, read_auto_created};
+use crate::queries::placements::{TopicBySet, read_auto_created, read_from_catalog};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -157,7 +157,7 @@ async fn import_topic_via_catalog(
     topic: &FullTopic,
 ) -> Result<(), Failure> {
     // A topic that the catalog lacks may still exist at brokers that have auto-created it.
-    let before = match in_catalog(cx, catalog, &topic.topic_name).await? {
+    let before = match read_from_catalog(cx, catalog, &topic.topic_name).await? {
         Some(copies) => copies,
         None => read_auto_created(cx, catalog, &topic.topic_name).await,
     };

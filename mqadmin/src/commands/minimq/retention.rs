@@ -15,7 +15,7 @@ use crate::options::values::WrongValue;
 use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::disk::space_after_purge;
+use crate::queries::disk::estimate_reclaim;
 use crate::queries::overview::size;
 use crate::queries::ranking::TopicTotal;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -194,7 +194,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
     let reclaim_estimates = cx
         .map_concurrently(&purged, |(addr, _)| {
-            space_after_purge(cx, addr, newest_purged_ms)
+            estimate_reclaim(cx, addr, newest_purged_ms)
         })
         .await;
     let space = reclaim_estimates
@@ -207,7 +207,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     });
     let space = space
         .filter(|_| cx.is_on_terminal())
-        .map(|space| space.sentence());
+        .map(|space| space.explanation());
     Ok(Report::new(json)
         .lines(lines)
         .lines(space)

@@ -209,7 +209,7 @@ const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
 const PROXY_COLUMNS: &[Column<ProxyState>] = &[
     ("#Proxy", "addr", |row| plain_cell(&*row.report.addr)),
     ("#Health", "health", |row| {
-        plain_cell(row.health()).colour_row(row.state.colour())
+        plain_cell(row.health_label()).colour_row(row.state.colour())
     }),
     ("", "error", |row| plain_cell(row.state.reason())),
     ("#Version", "version", |row| {

@@ -79,7 +79,7 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         .right_aligned("Sync time", |node| or_dash(node.fsync_time_text()))
         .right_aligned("Disk", |node| {
             html! {
-                @if let Some(used) = node.disk_usage() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }
+                @if let Some(used) = node.disk_usage() { meter min="0" max="1" high=(disk::HIGH_USAGE) optimum="0" value=(format!("{used:.3}")) {} " " }
                 (or_dash(node.disk_text()))
             }
         })
@@ -120,7 +120,7 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
     servers.extend(state.proxies.iter().map(|proxy| Server {
         role: "Proxy",
         addr: &proxy.report.addr,
-        health: health_badge(proxy.state.colour(), proxy.health()),
+        health: health_badge(proxy.state.colour(), proxy.health_label()),
         details: html! {
             @if !proxy.state.is_unreachable() {
                 (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection")) ", version " (proxy.report.version)

@@ -36,7 +36,7 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     {
         if let Some(used) = node
             .disk_text()
-            .filter(|_| node.broker.disk_usage() >= disk::HIGH)
+            .filter(|_| node.broker.disk_usage() >= disk::HIGH_USAGE)
         {
             problems.push((
                 Severity::Warning,

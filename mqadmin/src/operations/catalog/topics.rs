@@ -16,7 +16,9 @@ use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::failure::cause::is_denied;
 use crate::operations::order_config::WriteQueues;
-use crate::queries::placements::{TopicBySet, has_placements, in_catalog, read_auto_created};
+use crate::queries::placements::{
+    TopicBySet, has_placements, read_auto_created, read_from_catalog,
+};
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,7 +51,7 @@ impl PlacedTopic {
         let Some(catalog) = target.catalog(cx).await?.filter(|_| has_placements(name)) else {
             return Ok(None);
         };
-        let (placed, denial) = match in_catalog(cx, &catalog, name).await {
+        let (placed, denial) = match read_from_catalog(cx, &catalog, name).await {
             Err(error) if is_denied(&error) => (None, Some(error)),
             answer => (answer?, None),
         };

@@ -1,5 +1,5 @@
-//! Reads the state of each name server: its health, its registered brokers, and whether it knows a leader. Name servers
-//! need a leader in order to elect broker masters.
+//! Queries each name server for its health, its registered brokers, and whether it knows a Raft leader. Name servers
+//! that elect broker masters form a Raft group, and can elect only while that group has a leader.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,9 @@ pub(crate) struct NameServer {
     pub(crate) elections: Elections,
     /// The addresses of the brokers registered at this server, or the error of that request.
     pub(crate) brokers: Result<BTreeSet<String>, String>,
+    /// Describes the all-in-one `minimq` process in which the server runs, if any, and that process's peers.
     pub(super) deployment: Option<Deployment>,
-    /// The number of name servers in this server's consensus group.
+    /// The number of name servers in this server's Raft group; 1 if it has no group or did not answer.
     pub(super) group_size: usize,
 }
 
@@ -39,28 +40,30 @@ impl NameServer {
     }
 
     async fn read(cx: &Context, addr: &str) -> Self {
-        let (answer, info, leader) = tokio::join!(
+        // The answer to `GET_NAMESRV_CONFIG` also reports health and deployment, in its header fields (`ext`).
+        let (config_answer, cluster_info, leader) = tokio::join!(
             biased;
             cx.admin.raw(addr, Command::request(request::GET_NAMESRV_CONFIG)),
             cx.admin.cluster_info_at(addr),
             cx.admin.leading_name_server(addr),
         );
-        let brokers = info.map(|info| {
-            let sets = info.broker_addr_table.into_values();
-            sets.flat_map(|set| set.broker_addrs.into_values())
+        let brokers = cluster_info.map(|info| {
+            let broker_sets = info.broker_addr_table.into_values();
+            broker_sets
+                .flat_map(|set| set.broker_addrs.into_values())
                 .collect()
         });
         Self {
             addr: addr.to_owned(),
-            state: Health::of_answer(addr, &answer),
+            state: Health::of_answer(addr, &config_answer),
             elections: match leader {
                 Ok(Some(_)) => Elections::HasLeader,
                 Ok(None) => Elections::NoLeader,
                 Err(_) => Elections::Unknown,
             },
             brokers: brokers.map_err(|error| error.to_string()),
-            group_size: answer.as_ref().map_or(1, group_size),
-            deployment: answer
+            group_size: config_answer.as_ref().map_or(1, raft_group_size),
+            deployment: config_answer
                 .ok()
                 .and_then(|answer| Deployment::from_field(answer.ext.get(DEPLOYMENT))),
         }
@@ -71,8 +74,10 @@ impl NameServer {
     }
 }
 
-fn group_size(answer: &Command) -> usize {
-    let config = parse_properties(&String::from_utf8_lossy(&answer.body));
+/// Counts the Raft members in a name server's configuration, which lists them under RocketMQ's key
+/// `controllerDLegerPeers`.
+fn raft_group_size(config_answer: &Command) -> usize {
+    let config = parse_properties(&String::from_utf8_lossy(&config_answer.body));
     config
         .get("controllerDLegerPeers")
         .map_or(1, |peers| peers.split_terminator(';').count().max(1))

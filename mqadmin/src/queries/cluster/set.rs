@@ -1,11 +1,12 @@
-//! The observed state of a broker set: a master and its slaves, which share a broker name and replicate one commit log.
+//! The state of a broker set as mqadmin observes it. A *broker set* is a master and its slaves, which share a broker
+//! name and replicate one commit log. A `Node` is one of these members.
 
 use super::node::Node;
 use crate::connection::context::BrokerAddress;
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {
-    /// The cluster's name. Empty if the set is known only from the name servers' election state.
+    /// The cluster's name. Empty if the set is known only from the name servers' records of master elections.
     pub(crate) cluster: String,
     pub(crate) name: String,
     /// The members, including those that are down. Empty if only the set's name is known.
@@ -24,38 +25,42 @@ impl BrokerSet {
         self.nodes.iter().filter(|node| node.is_running()).count()
     }
 
-    /// How many members must have a message: `minInSyncReplicas`.
+    /// How many members must store a message before it is acknowledged: `minInSyncReplicas`. Uses the master's
+    /// configuration if it is known, else another member's, else 1.
     pub(crate) fn required_copies(&self) -> usize {
         let mut nodes = self.master().into_iter().chain(&self.nodes);
-        let known = nodes.find(|node| !node.config.is_empty());
-        known.map_or(1, |node| {
+        let node_with_config = nodes.find(|node| !node.config.is_empty());
+        node_with_config.map_or(1, |node| {
             number(&node.config, "minInSyncReplicas").max(1) as usize
         })
     }
 
+    /// Whether too few members are running to store the required copies of a message.
     pub(crate) fn lacks_members(&self) -> bool {
         self.running_count() < self.required_copies()
     }
 
-    /// The node with this broker address. It is added as absent if the set lacks it.
-    pub(crate) fn get_or_insert_node(&mut self, addr: &str, id: i64) -> &mut Node {
-        let known = self.nodes.iter().position(|node| node.addr() == addr);
-        let index = known.unwrap_or(self.nodes.len());
-        if known.is_none() {
+    /// The member with this broker address. If there is none, adds a placeholder that is marked as not registered with
+    /// the name servers.
+    pub(crate) fn get_or_insert_node(&mut self, addr: &str, broker_id: i64) -> &mut Node {
+        let existing_index = self.nodes.iter().position(|node| node.addr() == addr);
+        let index = existing_index.unwrap_or(self.nodes.len());
+        if existing_index.is_none() {
             self.nodes.push(Node::absent(BrokerAddress {
                 cluster: self.cluster.clone(),
                 broker_name: self.name.clone(),
-                id,
+                id: broker_id,
                 addr: addr.to_owned(),
             }));
         }
         &mut self.nodes[index]
     }
 
+    /// Sets each slave's replication lag, relative to the end of the master's commit log.
     pub(super) fn measure_lags(&mut self) {
-        let end = self.master().and_then(|master| master.broker.log_end());
+        let master_log_end = self.master().and_then(|master| master.broker.log_end());
         for node in self.nodes.iter_mut().filter(|node| !node.is_master()) {
-            node.broker.set_replication_lag(end);
+            node.broker.set_replication_lag(master_log_end);
         }
     }
 }

@@ -90,7 +90,7 @@ async fn examine_at_leader(
     let running = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()
             && set.master().is_some()
-            && !causes::is_halted(state, set)
+            && !causes::is_halted_by_lost_nodes(state, set)
     });
     let mut query = StatusQuery::default();
     query.wait_ms = LAG_TIMEOUT_MS;

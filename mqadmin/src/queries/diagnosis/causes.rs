@@ -6,7 +6,8 @@ use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use super::{Finding, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 
-/// The kinds of findings for which all servers affected by one cause give the same reason.
+/// The kinds of findings (diagnosed problems) in which one cause produces the same `reason` text at every affected
+/// server.
 const MERGEABLE_KINDS: [&str; 5] = [
     KIND_UNHEALTHY,
     "at risk",
@@ -15,19 +16,21 @@ const MERGEABLE_KINDS: [&str; 5] = [
     "name server without leader",
 ];
 
-/// Joins the findings that differ only in the server that reports them.
+/// Merges the findings that have the same mergeable kind and the same reason. The merged finding's `subject` lists the
+/// affected servers.
 pub(super) fn merge_shared(findings: Vec<Finding>) -> Vec<Finding> {
-    let (shared, others): (Vec<_>, Vec<_>) = findings
+    let (mergeable, others): (Vec<_>, Vec<_>) = findings
         .into_iter()
         .partition(|finding| MERGEABLE_KINDS.contains(&finding.kind));
     let mut merged: Vec<Finding> = Vec::new();
-    for finding in shared {
+    for finding in mergeable {
         match merged
             .iter_mut()
-            .find(|first| first.kind == finding.kind && first.reason == finding.reason)
+            .find(|existing| existing.kind == finding.kind && existing.reason == finding.reason)
         {
-            Some(first) if first.subject.ends_with(&finding.subject) => {}
-            Some(first) => first.subject += &format!(", {}", finding.subject),
+            // This server is already the last one listed.
+            Some(existing) if existing.subject.ends_with(&finding.subject) => {}
+            Some(existing) => existing.subject += &format!(", {}", finding.subject),
             None => merged.push(finding),
         }
     }
@@ -35,7 +38,9 @@ pub(super) fn merge_shared(findings: Vec<Finding>) -> Vec<Finding> {
     merged
 }
 
-/// Whether a whole node is down. A single finding then covers all of its roles.
+/// Whether a node is *lost*: it is down, although the `--peers` option or its broker set (a master and its slaves)
+/// lists it as a member. One finding then covers both its broker and its name server. Only applies to clusters that are
+/// deployed as nodes.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()
@@ -46,14 +51,15 @@ pub(super) fn lost_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes().filter(|node| is_lost(state, node))
 }
 
-/// Whether so many nodes are down that the name servers have no majority, and so can neither elect masters nor serve
-/// the catalog of settings.
+/// Whether lost nodes have left the name servers without a majority, so that they can neither elect masters nor serve
+/// the catalog (the cluster-wide settings).
 pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
+    // The number of further failures that can be tolerated is `None` once the majority is gone.
     lost_nodes(state).next().is_some() && state.tolerable_voter_failures().is_none()
 }
 
 /// Whether lost nodes explain why a broker set has no master, or too few replicas.
-pub(super) fn is_halted(state: &ClusterState, set: &BrokerSet) -> bool {
+pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> bool {
     set.nodes.iter().any(|node| is_lost(state, node))
         && (set.lacks_members() || set.master().is_none())
 }
@@ -63,10 +69,10 @@ pub(super) fn is_symptom(state: &ClusterState, set: &BrokerSet, problem: &Proble
     match problem.kind {
         _ if problem.impact == Impact::Warning => false,
         ProblemKind::Elections | ProblemKind::Catalog => {
-            lacks_quorum(state) || is_halted(state, set)
+            lacks_quorum(state) || is_halted_by_lost_nodes(state, set)
         }
         ProblemKind::Sends | ProblemKind::Replication | ProblemKind::Registration => {
-            is_halted(state, set)
+            is_halted_by_lost_nodes(state, set)
         }
         _ => false,
     }

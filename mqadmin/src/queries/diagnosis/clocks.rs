@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 
+/// Returns a warning if the clock of the broker `node` is off by more than `max_skew_s`. Returns `None` otherwise, or
+/// if the broker's stats are unavailable.
 pub(super) fn examine(node: &Node, max_skew_s: u64) -> Option<Finding> {
+    // `time_ms` is the local time at which the stats arrived.
     let skew_s = clock_difference_s(node.broker.stats.as_ref().ok()?, node.broker.time_ms)?;
     (skew_s.unsigned_abs() > max_skew_s).then(|| {
         finding(
@@ -41,12 +44,12 @@ fn uptime_s(text: &str) -> Option<i64> {
     Some(sum)
 }
 
-/// How many seconds a broker's clock differs from this machine's. The broker reports its start time and its uptime,
-/// which add up to its present time.
-fn clock_difference_s(stats: &BTreeMap<String, String>, now_ms: i64) -> Option<i64> {
-    let boot: i64 = stats.get("bootTimestamp")?.parse().ok()?;
+/// By how many seconds a broker's clock is ahead of this machine's; negative if it is behind. The broker reports its
+/// start time (`bootTimestamp`) and its uptime (`runtime`), which add up to its current time.
+fn clock_difference_s(stats: &BTreeMap<String, String>, local_time_ms: i64) -> Option<i64> {
+    let boot_ms: i64 = stats.get("bootTimestamp")?.parse().ok()?;
     let uptime = uptime_s(stats.get("runtime")?)?;
-    Some((boot - now_ms) / 1000 + uptime)
+    Some((boot_ms - local_time_ms) / 1000 + uptime)
 }
 
 #[cfg(test)]

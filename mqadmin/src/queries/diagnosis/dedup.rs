@@ -1,5 +1,8 @@
 //! Part of the cluster diagnosis: finds topics that may store a repeated send twice, although they have a deduplication
 //! window (`dedup.window`).
+//!
+//! A `finding` has a severity, a kind, a subject, a reason and a remedy, in this order. "Classic" producers are those
+//! that use RocketMQ's remoting protocol rather than gRPC.
 
 use std::collections::BTreeMap;
 
@@ -25,11 +28,11 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
             }
         }
     }
-    for (topic, sets) in topics {
-        if sets.len() < 2 || sets.values().all(Option::is_none) {
+    for (topic, window_by_set) in topics {
+        if window_by_set.len() < 2 || window_by_set.values().all(Option::is_none) {
             continue;
         }
-        let names: Vec<&str> = sets.keys().copied().collect();
+        let names: Vec<&str> = window_by_set.keys().copied().collect();
         findings.push(finding(
             Severity::Warning,
             "dedup on several sets",
@@ -37,8 +40,9 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
             "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy and mini-MQ's client stay with one set",
             "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only (`mqadmin topic alter TOPIC --set perm=4 -b SET` at the others)",
         ));
-        if sets.values().min() != sets.values().max() {
-            let windows: Vec<String> = sets
+        // The sets do not all have the same window.
+        if window_by_set.values().min() != window_by_set.values().max() {
+            let windows: Vec<String> = window_by_set
                 .iter()
                 .map(|(set, window)| format!("{} at {set}", window.map_or("none", String::as_str)))
                 .collect();
@@ -54,12 +58,13 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
 }
 
 /// Finds topics for which a broker's stats report a shorter effective window than the configured one.
-pub(super) fn short_windows(
+pub(super) fn find_short_windows(
     broker: &str,
     stats: &BTreeMap<String, String>,
     findings: &mut Vec<Finding>,
 ) {
     for (key, seconds) in stats {
+        // A broker reports this key only if the window falls short. The value is the number of seconds covered.
         if let Some(topic) = key.strip_prefix(SHORT_WINDOW) {
             findings.push(finding(
                 Severity::Warning,

@@ -1,5 +1,6 @@
-//! Part of the cluster diagnosis: reports a full, slow or hung disk as a single finding, even if both the broker and
-//! the name server of a node report problems because of it.
+//! Part of the cluster diagnosis: checks the disk of a *node*, a broker together with the name server in its process,
+//! if any. A full, slow or hung disk can make both servers report several *problems*. This module merges them into
+//! one *finding*, the entry with a reason and a remedy that the operator sees.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
@@ -10,14 +11,15 @@ use crate::queries::disk;
 const FREE_SPACE_REMEDY: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
                           `mqadmin cluster alter --set fileReservedTime=HOURS` shortens the retention";
 
+/// Returns the finding for the node's disk, if the disk is nearly full or causes problems.
 pub(super) fn examine(node: &Node) -> Option<Finding> {
     let problems = Vec::from_iter(
         node.problems()
             .filter(|problem| is_about_disk(node, problem)),
     );
     let reasons = Vec::from_iter(problems.iter().map(|problem| problem.reason.as_str())).join("; ");
-    if let Some(limit) = disk::near_limit(node.broker.disk_usage(), &node.config) {
-        let what = format!("{}: {} used", node.title(), node.disk_text()?);
+    if let Some(limit) = disk::limit_if_near(node.broker.disk_usage(), &node.config) {
+        let subject = format!("{}: {} used", node.title(), node.disk_text()?);
         let reason = if reasons.is_empty() {
             format!("at {:.0} % the broker refuses messages", limit * 100.0)
         } else {
@@ -26,26 +28,28 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
         return Some(finding(
             Severity::Error,
             "disk near its limit",
-            what,
+            subject,
             reason,
             FREE_SPACE_REMEDY,
         ));
     }
     // The worst impact sorts first.
     let impact = problems.iter().map(|problem| problem.impact).min()?;
-    let mut found = reported::of_problem(
+    let mut disk_finding = reported::finding_from_problem(
         &node.title(),
         &Problem::new(impact, ProblemKind::Disk, reasons),
     );
+    // A disk problem that is only a warning means low space.
     if impact == Impact::Warning {
-        FREE_SPACE_REMEDY.clone_into(&mut found.remedy);
+        FREE_SPACE_REMEDY.clone_into(&mut disk_finding.remedy);
     }
-    Some(found)
+    Some(disk_finding)
 }
 
+/// Whether the problem belongs among the reasons of the disk's finding.
 fn is_about_disk(node: &Node, problem: &Problem) -> bool {
     match problem.kind {
-        // Omit the low-space warning once the full disk already makes the broker refuse sends.
+        // A low-space warning counts, unless the disk is already full and the broker reports that it refuses sends.
         ProblemKind::Disk if problem.impact == Impact::Warning => {
             !node.is_disk_full() || node.failure(ProblemKind::Sends).is_none()
         }
@@ -55,7 +59,7 @@ fn is_about_disk(node: &Node, problem: &Problem) -> bool {
     }
 }
 
-/// Whether the disk keeps the node from voting or replicating.
+/// Whether a disk problem makes the node not ready, so that it cannot vote in elections or replicate.
 pub(super) fn has_failed(node: &Node) -> bool {
     node.problems()
         .any(|problem| problem.impact == Impact::NotReady && is_about_disk(node, problem))

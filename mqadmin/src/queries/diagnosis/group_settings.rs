@@ -1,29 +1,34 @@
-//! Part of the cluster diagnosis: finds consumer groups with connected members that do not exist at a master that has
-//! one of their topics.
+//! One check of the cluster diagnosis. A consumer group must be configured on every master broker that hosts one of its
+//! topics, or the messages on that master are not consumed.
 
 use super::{Finding, Master, Severity, finding};
 use crate::queries::progress::GroupProgress;
 
+/// Adds a warning for each group that has connected members but is missing on such a master. Skips clusters with a
+/// single master, and masters whose group list is unknown.
 pub(super) fn examine(
     masters: &[Master<'_>],
-    groups: &[GroupProgress],
+    configured_groups: &[GroupProgress],
     findings: &mut Vec<Finding>,
 ) {
     if masters.len() < 2 {
         return;
     }
-    for progress in groups.iter().filter(|group| !group.clients.is_empty()) {
+    for progress in configured_groups
+        .iter()
+        .filter(|group| !group.clients.is_empty())
+    {
         let group = &progress.group;
-        let lacking = masters.iter().find(|Master { topics, groups, .. }| {
+        let master_without_group = masters.iter().find(|Master { topics, groups, .. }| {
             progress.topics.iter().any(|name| topics.contains_key(name))
                 && groups.as_ref().is_some_and(|all| !all.contains_key(group))
         });
-        if let Some(master) = lacking {
+        if let Some(master) = master_without_group {
             let subject = format!("group {group} at {}", master.address.broker_name);
             let reason = "that broker has one of the group's topics, and its messages wait";
             let remedy = "add the group there with `mqadmin group create GROUP`";
-            let missing = finding(Severity::Warning, "group missing", subject, reason, remedy);
-            findings.push(missing.with_group(group));
+            let warning = finding(Severity::Warning, "group missing", subject, reason, remedy);
+            findings.push(warning.with_group(group));
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 Health::Unreachable(_) if set.running_count() == 0 => {}
                 Health::Unreachable(_) => findings.push(unregistered_finding(node)),
                 health @ Health::NeedsAccount => {
-                    findings.extend(reported::of_health(&node.title(), health))
+                    findings.extend(reported::findings_from_health(&node.title(), health))
                 }
                 Health::Reported(_) => findings.extend(reported_problem_findings(state, set, node)),
             }
@@ -45,7 +45,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
 
 /// The finding for a node that is entirely down. Its set is "halted" if it now has no master or too few members.
 fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
-    let is_halted = causes::is_halted(state, set);
+    let is_halted = causes::is_halted_by_lost_nodes(state, set);
     let effect = if set.running_count() == 0 {
         "can neither take nor deliver messages"
     } else if set.lacks_members() {
@@ -115,7 +115,8 @@ fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node)
             && replication_error != Some(&problem.reason)
     });
     let mut findings = Vec::from_iter(disks::examine(node));
-    findings.extend(unexplained.map(|problem| reported::of_problem(&node.title(), problem)));
+    findings
+        .extend(unexplained.map(|problem| reported::finding_from_problem(&node.title(), problem)));
     if !node.is_registered && node.broker.state.is_healthy() {
         findings.push(unregistered_finding(node));
     }

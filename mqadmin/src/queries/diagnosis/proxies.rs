@@ -7,13 +7,14 @@ use crate::queries::health::Health;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let proxies = &state.proxies;
-    // A proxy that ran in a lost node is covered by that node's finding. Proxies are known by IP address and nodes by
-    // name, so only their counts can be matched.
-    let unreachable = proxies
+    // A proxy may run inside a node (a `minimq node` process). A node that is down has its own finding, so its proxy
+    // should not be reported again. Proxies are known by IP address and nodes by name, so they cannot be paired. Assume
+    // that the lost nodes explain all unreachable proxies if there are at least as many of them.
+    let unreachable_count = proxies
         .iter()
         .filter(|proxy| proxy.state.is_unreachable())
         .count();
-    let explained_by_lost_nodes = unreachable <= causes::lost_nodes(state).count();
+    let explained_by_lost_nodes = unreachable_count <= causes::lost_nodes(state).count();
     let severity = if proxies.iter().all(|proxy| proxy.state.is_unreachable()) {
         Severity::Error
     } else {
@@ -25,8 +26,10 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
             continue;
         }
         let subject = format!("proxy {}", proxy.report.addr);
-        findings.extend(reported::of_health(&subject, &proxy.state));
+        // Add the problems that the proxy itself reports.
+        findings.extend(reported::findings_from_health(&subject, &proxy.state));
         if let Health::Unreachable(why) = &proxy.state {
+            // The arguments are severity, kind, subject, reason and remedy.
             findings.push(finding(
                 severity,
                 "proxy away",

@@ -6,6 +6,8 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
 
+/// Queries the `alive` brokers, and adds a warning for each quota that is throttling. `registered`, the brokers that
+/// the name servers list, only supplies broker names.
 pub(super) async fn examine(
     cx: &Context,
     alive: &[&BrokerAddress],
@@ -19,11 +21,11 @@ pub(super) async fn examine(
         quotas
             .iter()
             .filter(|quota| quota.is_limiting())
-            .map(describe),
+            .map(throttling_warning),
     );
 }
 
-fn describe(quota: &Quota) -> Finding {
+fn throttling_warning(quota: &Quota) -> Finding {
     let usage = &quota.usage;
     let name = &usage.name;
     let key = &usage.quota;
@@ -35,11 +37,12 @@ fn describe(quota: &Quota) -> Finding {
     } else {
         "it has refused sends in the last minute".to_owned()
     };
+    // The suggested `mqadmin quota set` command calls an account a "user".
     let kind = match &*usage.kind {
         "account" => "user",
         kind => kind,
     };
-    let found = finding(
+    let warning = finding(
         Severity::Warning,
         "limited by a quota",
         format!(
@@ -55,8 +58,8 @@ fn describe(quota: &Quota) -> Finding {
         ),
     );
     if usage.kind == "group" {
-        found.with_group(name)
+        warning.with_group(name)
     } else {
-        found
+        warning
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     for set in state
         .sets
         .iter()
-        .filter(|set| !causes::is_halted(state, set))
+        .filter(|set| !causes::is_halted_by_lost_nodes(state, set))
     {
         findings.extend(check_has_master(state, set));
         findings.extend(check_filter_servers(state, set));

@@ -5,7 +5,9 @@ use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use super::{Finding, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
 
-pub(super) fn of_health(subject: &str, health: &Health) -> Vec<Finding> {
+/// Returns a finding for each problem of the server named `subject`. If its health could not be read without an admin
+/// account, returns one finding that says so.
+pub(super) fn findings_from_health(subject: &str, health: &Health) -> Vec<Finding> {
     if *health == Health::NeedsAccount {
         return vec![finding(
             Severity::Error,
@@ -19,11 +21,11 @@ pub(super) fn of_health(subject: &str, health: &Health) -> Vec<Finding> {
         health
             .problems()
             .iter()
-            .map(|problem| of_problem(subject, problem)),
+            .map(|problem| finding_from_problem(subject, problem)),
     )
 }
 
-pub(super) fn of_problem(subject: &str, problem: &Problem) -> Finding {
+pub(super) fn finding_from_problem(subject: &str, problem: &Problem) -> Finding {
     let (severity, kind) = match problem.impact {
         Impact::NotReady | Impact::Degraded => (Severity::Error, KIND_UNHEALTHY),
         Impact::Warning => (Severity::Warning, "at risk"),
@@ -37,7 +39,8 @@ pub(super) fn of_problem(subject: &str, problem: &Problem) -> Finding {
     )
 }
 
-/// The remedy for a kind of problem, worded to fit every kind of deployment.
+/// The advice shown to the operator below the problem's description. It must hold however the servers are deployed. A
+/// "set" is a broker set: a master and its slaves.
 fn remedy(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",

@@ -71,7 +71,7 @@ fn name_server_findings(layout: Layout, server: &NameServer) -> Vec<Finding> {
             "start the other name servers; if they run, this one's log names the cause, such as a lost disk",
         )];
     }
-    reported::of_health(&format!("name server {}", server.addr), &server.state)
+    reported::findings_from_health(&format!("name server {}", server.addr), &server.state)
 }
 
 /// Finds the name servers whose list of brokers differs from that of the first name server that answered.
@@ -129,7 +129,7 @@ fn filter_server_findings(state: &ClusterState, server: &FilterServerState) -> V
         Layout::Nodes | Layout::OneProcess => "open this port",
     };
     let Health::Unreachable(why) = &server.state else {
-        return reported::of_health(&subject, &server.state);
+        return reported::findings_from_health(&subject, &server.state);
     };
     let remedy =
         format!("{remedy}; behind mapped ports, give clients and -n the gateway (port 8081)");

@@ -1,5 +1,5 @@
-//! Part of the cluster diagnosis: finds open transactions whose outcome a broker cannot check, because no producer of
-//! their group is connected.
+//! Part of the cluster diagnosis: finds stuck transactions. A broker resolves an open transaction by asking a producer
+//! of its group whether to commit or roll back, which is impossible while no such producer is connected.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,16 @@ use minimq_protocol::header::UNASKED_TRANSACTIONS;
 
 use super::{Finding, Severity, finding};
 
+/// Adds a warning for each producer group that `broker` cannot ask. The broker's runtime `stats` have one entry for
+/// each such group: the key is the prefix `UNASKED_TRANSACTIONS` plus the group name, and the value is the number of
+/// transactions.
 pub(super) fn examine(broker: &str, stats: &BTreeMap<String, String>, findings: &mut Vec<Finding>) {
-    for (key, count) in stats {
+    for (key, open_count) in stats {
         if let Some(group) = key.strip_prefix(UNASKED_TRANSACTIONS) {
             findings.push(finding(
                 Severity::Warning,
                 "transactions without producer",
-                format!("producer group {group} at {broker}: {count} open"),
+                format!("producer group {group} at {broker}: {open_count} open"),
                 "no producer can be asked for their outcome, and after transactionWaitForProducerMillis the broker begins to give them up",
                 "start a producer of the group; for a gRPC SDK the group is the topic, and a producer in C# or Python needs a restart after that of its proxy",
             ));

@@ -6,17 +6,18 @@ use crate::output::text;
 use crate::queries::parse_properties;
 
 pub(crate) struct ReclaimEstimate {
-    /// When a log file that ends with the newest purged message expires.
+    /// The earliest time at which the commit log file with the newest purged message can expire.
     pub(crate) expires_ms: i64,
     retention_hours: i64,
     /// The hours of the day in which expired files are deleted.
     delete_when: String,
+    /// The size of one commit log file.
     file_bytes: u64,
 }
 
 /// Makes the estimate from `newest_ms`, the store time of the newest purged message. `None` if the broker's
 /// configuration cannot be read.
-pub(crate) async fn space_after_purge(
+pub(crate) async fn estimate_reclaim(
     cx: &Context,
     addr: &str,
     newest_ms: i64,
@@ -32,7 +33,7 @@ pub(crate) async fn space_after_purge(
 }
 
 impl ReclaimEstimate {
-    pub(crate) fn sentence(&self) -> String {
+    pub(crate) fn explanation(&self) -> String {
         format!(
             "The disk space comes back as the log's files expire, the last of it not before {}. All topics share these files of {}. \
              A file is deleted {} after it has filled up (fileReservedTime), in hour {} of the day (deleteWhen) or when space is short.",

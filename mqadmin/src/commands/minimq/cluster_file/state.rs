@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::brokers::config;
 use crate::queries::by_name::list_including;
-use crate::queries::placements::in_catalog;
+use crate::queries::placements::read_from_catalog;
 use crate::queries::settings::account_quotas;
 
 pub(super) struct ClusterState {
@@ -99,7 +99,7 @@ impl ClusterState {
                 .chain(file.groups.values().flat_map(|group| group.filters.keys())),
         );
         let catalog_topics: Vec<_> = cx
-            .map_concurrently(&topic_names, |name| in_catalog(cx, catalog, name))
+            .map_concurrently(&topic_names, |name| read_from_catalog(cx, catalog, name))
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
