@@ -1,11 +1,11 @@
-//! Gives each option the same name in all noun-verb commands, such as `topic list`. These commands share their option
-//! structs with the RocketMQ-compatible ones, whose option names vary. The RocketMQ names keep working as hidden
-//! aliases.
+//! Makes option names uniform across mqadmin's noun-verb commands, such as `topic list`. These commands share their
+//! clap option structs with the RocketMQ-compatible commands, such as `topicList`, which use different names for the
+//! same option. The names declared in those structs keep working as hidden aliases.
 
 use clap::Arg;
 
 /// Each uniform name, and the declared names that it replaces.
-const NAMES: &[(&str, &[&str])] = &[
+const UNIFORM_NAMES: &[(&str, &[&str])] = &[
     ("begin", &["beginTimestamp"]),
     ("broker", &["brokerAddr", "brokerName"]),
     ("client", &["sourceIp"]),
@@ -28,20 +28,21 @@ const NAMES: &[(&str, &[&str])] = &[
 ];
 
 /// The options that keep their initial as a short form.
-const WITH_LETTER: &[&str] = &[
+const OPTIONS_WITH_SHORT_FORM: &[&str] = &[
     "broker", "cluster", "file", "group", "id", "key", "password", "topic",
 ];
 
-/// Renames an option for a noun-verb command, and hides its short form unless `WITH_LETTER` keeps it.
+/// Gives an option its uniform name. Its short form becomes a hidden alias, unless it is the initial of a name in
+/// `OPTIONS_WITH_SHORT_FORM`.
 pub(crate) fn with_uniform_name(mut arg: Arg) -> Arg {
-    let renamed = NAMES.iter().find_map(|(name, replaced)| {
+    let renamed = UNIFORM_NAMES.iter().find_map(|(name, replaced)| {
         let declared = replaced.iter().find(|old| arg.get_long() == Some(**old))?;
         Some((*name, *declared))
     });
-    // Rename `--count` to `--max` only if its short form is `-c`: in `cluster describe` it limits a list, whereas
-    // `topic produce --count` is the number of messages to send.
-    let is_maximum = arg.get_long() == Some("count") && arg.get_short() == Some('c');
-    let renamed = renamed.or(is_maximum.then_some(("max", "count")));
+    // `--count` has two meanings, told apart by the short form. With `-c` (in `cluster describe`) it limits a list, and
+    // is renamed to `--max`. In `topic produce` it is the number of messages to send, and keeps its name.
+    let is_list_limit = arg.get_long() == Some("count") && arg.get_short() == Some('c');
+    let renamed = renamed.or(is_list_limit.then_some(("max", "count")));
     // Hidden options, such as `--brokerName` of `broker elect`, exist for RocketMQ compatibility and keep their names.
     if let Some((name, declared)) = renamed.filter(|_| !arg.is_hide_set()) {
         // If the new name was the option's only alias, clear the aliases, so that the name is not declared twice.
@@ -52,7 +53,7 @@ pub(crate) fn with_uniform_name(mut arg: Arg) -> Arg {
     }
     match (arg.get_short(), arg.get_long()) {
         (Some(letter), Some(name))
-            if !(WITH_LETTER.contains(&name) && name.starts_with(letter)) =>
+            if !(OPTIONS_WITH_SHORT_FORM.contains(&name) && name.starts_with(letter)) =>
         {
             arg.short(None).short_alias(letter)
         }
