@@ -1,4 +1,8 @@
 //! The name server's internal API, for mini-MQ's other crates and tests. It may change in any release.
+//!
+//! `start` embeds a name server in another program. The other functions expose the election logic to the broker's
+//! simulation tests: name servers use Raft to elect the master of each broker set (a master and its slaves,
+//! its *members*), based on the brokers' heartbeats.
 
 use std::sync::Arc;
 
@@ -20,11 +24,12 @@ pub struct Embedding {
     pub on_update: OnUpdate,
     /// Elections count a broker as lost when it has been silent for this long.
     pub heartbeat_timeout_ms: i64,
-    /// The users of a broker on this machine. The name server checks access by them, and its own account counts as an admin.
+    /// The user accounts of a broker on this machine, against which the name server authorizes requests. The name
+    /// server's own account counts as an admin.
     pub users: Option<UserSettings>,
-    /// The `minimq node` in which the name server runs, if any.
+    /// Set if the name server runs inside `minimq node`, a single process with all server roles.
     pub node: Option<InNode>,
-    /// The deployment of that node.
+    /// Describes that `minimq node` process and its peers, so that tools can name the peers that do not answer.
     pub deployment: Option<Deployment>,
 }
 
@@ -40,10 +45,10 @@ impl Default for Embedding {
     }
 }
 
-/// As [`NameServer::start`], with these choices.
+/// Like [`NameServer::start`], with the options in `embedding`.
 ///
 /// # Errors
-/// [`StartError`].
+/// Returns a [`StartError`] if the name server cannot start.
 pub fn start(
     config: Arc<Config<NamesrvConfig>>,
     embedding: Embedding,
@@ -51,31 +56,35 @@ pub fn start(
     NameServer::start_embedded(config, embedding)
 }
 
-/// For the simulation: whether the broker that has just sent the heartbeat `report` may take the role that the
-/// committed `set` gives it.
+/// Whether the broker that has just sent `heartbeat` may take the role, master or slave, that the committed Raft state
+/// `set` assigns to it.
 #[must_use]
-pub fn may_act_on(
+pub fn may_take_role(
     brokers: &consensus::Brokers,
-    report: &ReportMemberRequest<'_>,
+    heartbeat: &ReportMemberRequest<'_>,
     set: &consensus::state::BrokerSet,
 ) -> bool {
-    brokers.may_take_role(report, set)
+    brokers.may_take_role(heartbeat, set)
 }
 
-/// For the simulation: updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master
-/// that has to hand over.
-pub fn examine(
+/// Updates a broker's health from the sample in its heartbeat. Returns whether the broker is a slow master that must
+/// hand its role over to a slave.
+pub fn update_member_health(
     brokers: &mut consensus::Brokers,
-    report: &ReportMemberRequest<'_>,
-    vitals: HealthSample,
+    heartbeat: &ReportMemberRequest<'_>,
+    health_sample: HealthSample,
     set: &consensus::state::BrokerSet,
     now: i64,
 ) -> bool {
-    brokers.update_health(report, vitals, set, now)
+    brokers.update_health(heartbeat, health_sample, set, now)
 }
 
-/// For the simulation: the slow and the unreachable members of a set.
+/// The slow and the unreachable members of a broker set.
 #[must_use]
-pub fn unhealthy_members(brokers: &consensus::Brokers, set: &str, now: i64) -> UnhealthyMembers {
-    brokers.unhealthy_members(set, now)
+pub fn unhealthy_members(
+    brokers: &consensus::Brokers,
+    set_name: &str,
+    now: i64,
+) -> UnhealthyMembers {
+    brokers.unhealthy_members(set_name, now)
 }

@@ -3,9 +3,10 @@
 //! Name servers exchange no routes. With `enableControllerInNamesrv` they form a Raft group, which elects the brokers'
 //! masters and stores each cluster's catalog of shared settings.
 //!
-//! To read the code, begin with `registry`, the state without sockets and clocks. Continue with `handler`, which
-//! answers requests, and `server`, which starts and stops everything. `kv_config`, `config`, `catalog` and
-//! `consensus` are independent of these. `run` is the program `mqnamesrv`.
+//! To read the code, begin with `registry`, which holds the brokers and routes and does no I/O. Continue with
+//! `handler`, which answers requests, and `server`, which starts and stops everything. `consensus` is the Raft group,
+//! `kv_config` the key-value store, and `proxies` tracks the status reports of gRPC proxies. `command_line::run` is the
+//! entry point of the program `mqnamesrv`.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

@@ -294,7 +294,7 @@ impl Network {
                 remark: refused.to_string(),
             })?;
         // A broker that may not take its committed role yet gets an empty set, without a master.
-        let may_act = minimq_namesrv::internal::may_act_on(&self.heartbeats, report, &set);
+        let may_act = minimq_namesrv::internal::may_take_role(&self.heartbeats, report, &set);
         let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
@@ -476,7 +476,7 @@ impl Peers for SimulatedPeers {
         ready_call(answer.map(|mut header| {
             let set = network.elected_set();
             // Evaluate the health data in the heartbeat, which may require a master to step down.
-            header.step_down |= minimq_namesrv::internal::examine(
+            header.step_down |= minimq_namesrv::internal::update_member_health(
                 &mut network.heartbeats,
                 report,
                 extras.health,
