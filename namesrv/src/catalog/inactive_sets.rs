@@ -1,8 +1,10 @@
-//! Looks up which broker sets the catalog (a cluster's shared settings) lists as draining or retired, so that the name
-//! server can keep producers away from them even when a set's registration does not.
+//! Looks up entries in a cluster's catalog, the key-value store of settings that the name servers replicate, chiefly to
+//! find the *inactive* broker sets. A set (a master and its slaves) is inactive if it is draining (read-only) or
+//! retired (out of use). The name server keeps producers away from such a set, even if the set still registers writable
+//! queues.
 //!
-//! The decoded values affect only answers, never the replicated state, so releases that decode them differently cannot
-//! diverge.
+//! Name servers of different releases may decode a value differently. Their replicas cannot diverge because of that,
+//! since decoded values are used only in answers and never change the replicated state.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
@@ -17,8 +19,8 @@ impl Catalogs {
             .is_some_and(|catalog| catalog.state_of(set) != SetState::Active)
     }
 
-    /// Lists the inactive sets in a header field of `answer`. A proxy keeps the queues of a set without a master until
-    /// this field shows that the set is out of use.
+    /// Lists the inactive sets in a header field of `answer`. A proxy keeps a set's queues in its routes while the set
+    /// has no master. This field lets it tell such an outage from a set that was taken out of use.
     pub(crate) fn announce_inactive_sets(&self, answer: Command) -> Command {
         let mut names = Vec::new();
         for cluster in self.clusters() {
@@ -36,24 +38,26 @@ impl Catalogs {
 }
 
 impl Catalog {
+    /// Decodes the entry of type `T` with this name. `None` if it is missing or cannot be decoded.
     pub(super) fn setting<T: Setting>(&self, name: &str) -> Option<T> {
         let stored = self.entries.get(T::KIND.key(name).as_str())?;
         T::decode(&Opaque(stored.value.to_string())).ok()
     }
 
-    /// The names and values of one kind.
-    pub(super) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, &str)> {
+    /// Iterates over (name, encoded value) of all entries of one kind, such as all sets. Their keys share a prefix.
+    pub(super) fn entries_of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, &str)> {
         let prefix = Key::from(kind.key(""));
         let entries = self.entries.range(prefix.clone()..);
         entries.map_while(move |(key, stored)| Some((key.strip_prefix(&*prefix)?, &*stored.value)))
     }
 
+    /// A set without a readable entry counts as active.
     pub(super) fn state_of(&self, set: &str) -> SetState {
         self.setting::<SetEntry>(set).unwrap_or_default().state
     }
 
     fn inactive_sets(&self) -> impl Iterator<Item = &str> {
-        let sets = self.of_kind(Kind::Set).map(|(set, _)| set);
+        let sets = self.entries_of_kind(Kind::Set).map(|(set, _)| set);
         sets.filter(|set| self.state_of(set) != SetState::Active)
     }
 }

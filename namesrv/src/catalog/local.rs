@@ -1,5 +1,6 @@
-//! An in-memory stand-in for the name servers that store catalogs (the shared settings of clusters), for simulations
-//! and tests. It is always the leader.
+//! An in-memory stand-in for the name servers' catalog service, for simulations and tests. A catalog holds the shared
+//! settings of one cluster. Real name servers replicate catalogs with Raft; this stand-in is always the leader, and
+//! applies each command at once.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -19,22 +20,23 @@ pub struct LocalCatalogs {
 
 impl Default for LocalCatalogs {
     fn default() -> Self {
-        Self::with(Catalogs::default())
+        Self::from_catalogs(Catalogs::default())
     }
 }
 
 impl LocalCatalogs {
-    fn with(catalogs: Catalogs) -> Self {
+    fn from_catalogs(catalogs: Catalogs) -> Self {
         Self {
             catalogs: watch::Sender::new(catalogs),
+            // `true`: behave like a name server that has access control enabled.
             server: CatalogServer::new(true),
         }
     }
 
-    /// A name server that starts from a copy of this one's disk.
+    /// An independent name server that starts with a copy of the current catalogs.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self::with(self.catalogs.borrow().clone())
+        Self::from_catalogs(self.catalogs.borrow().clone())
     }
 
     /// Answers the requests of a `CatalogClient`, and all others with `REQUEST_CODE_NOT_SUPPORTED`.
@@ -52,8 +54,8 @@ impl LocalCatalogs {
         }
     }
 
-    /// Lists the clusters that have a catalog in the answer to a broker registration (103) or a cluster info request
-    /// (106).
+    /// Adds the names of the clusters that have a catalog to `answer`, which is the answer to a broker registration or
+    /// to a cluster info request.
     pub fn announce(&self, answer: Command) -> Command {
         with_catalog_clusters(
             answer,
@@ -66,6 +68,7 @@ impl LocalCatalogs {
     }
 }
 
+// With a single member, there is no log to catch up with and no other member to check.
 impl CommandLog for LocalCatalogs {
     fn catalogs(&self) -> &watch::Sender<Catalogs> {
         &self.catalogs
@@ -83,6 +86,6 @@ impl CommandLog for LocalCatalogs {
         let mut outcome = Ok(());
         self.catalogs
             .send_modify(|catalogs| outcome = catalogs.apply(command));
-        outcome.map_err(|overtaken| Refusal::new(Reason::Busy, overtaken.to_string()))
+        outcome.map_err(|error| Refusal::new(Reason::Busy, error.to_string()))
     }
 }

@@ -3,13 +3,18 @@
 //!
 //! * `state`: the maps, and the commands that change them
 //! * `rules`: validates requests and turns them into commands
-//! * `server`: answers requests at the leader
+//! * `server`: answers requests at the name server that is the Raft leader
 //! * `updates`: encodes the answers to reads
-//! * `followers`: the version that each broker set has applied
+//! * `followers`: tracks which catalog version each broker set (a master and its slaves) has applied
 //! * `local`: the same server without Raft, for simulations
-//! * `inactive_sets`, `order`, `users`: the only values that a name server decodes
 //!
-//! `consensus` replicates the commands.
+//! A name server decodes only three kinds of values:
+//!
+//! * `inactive_sets`: the draining or retired broker sets, which producers must avoid
+//! * `order`: the fixed queue lists of ordered topics
+//! * `users`: the accounts, whose administrators may also administer the name server
+//!
+//! The crate's `consensus` module replicates the commands among the name servers with Raft.
 
 mod followers;
 mod inactive_sets;

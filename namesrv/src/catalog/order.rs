@@ -95,7 +95,7 @@ impl Catalogs {
     pub(crate) fn orders(&self) -> impl Iterator<Item = (String, String)> {
         let catalogs = self.clusters().filter_map(|cluster| self.get(cluster));
         catalogs
-            .flat_map(|catalog| catalog.of_kind(Kind::Topic))
+            .flat_map(|catalog| catalog.entries_of_kind(Kind::Topic))
             // A substring search avoids decoding every entry.
             .filter(|(_, value)| value.contains("\"order\""))
             .filter_map(|(topic, _)| Some((topic.to_owned(), self.order_of(topic)?)))
@@ -179,7 +179,7 @@ impl Catalogs {
         };
         if entry.order.is_none()
             && !catalog
-                .of_kind(Kind::Set)
+                .entries_of_kind(Kind::Set)
                 .all(|(set, _)| accepts_order_field(set))
         {
             return None;

@@ -1,5 +1,6 @@
-//! Extracts the user entries from the catalogs (the shared settings of clusters). A name server accepts the
-//! administrators among these users as its own administrators.
+//! Extracts the user accounts from the catalogs that this name server stores. A *catalog* is one cluster's shared
+//! settings: a sorted key-value map in which each entry has a revision. The name server needs the accounts because it
+//! accepts a cluster's administrators as its own.
 
 use std::ops::Bound;
 
@@ -10,9 +11,10 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use super::state::{Catalog, Catalogs, Key, Stored};
 
 impl Catalogs {
-    /// The entries of users, in one [`Content`] for each catalog.
+    /// Copies the user entries into one [`Content`] for each catalog. Values are wrapped in `Opaque`, which keeps
+    /// passwords out of debug output.
     pub(crate) fn users(&self) -> Vec<Content> {
-        let entry = |(key, stored): (&Key, &Stored)| {
+        let to_keyed_entry = |(key, stored): (&Key, &Stored)| {
             let entry = Entry::new(
                 key.to_string(),
                 stored.revision,
@@ -20,11 +22,11 @@ impl Catalogs {
             );
             (key.to_string(), entry)
         };
-        let content = |catalog: &Catalog| Content {
-            entries: catalog.users().map(entry).collect(),
+        let users_of = |catalog: &Catalog| Content {
+            entries: catalog.users().map(to_keyed_entry).collect(),
             ..Content::default()
         };
-        self.all().map(content).collect()
+        self.all().map(users_of).collect()
     }
 
     /// A cheap fingerprint of [`Self::users`]: each catalog's id and the revisions of its user entries.
@@ -46,6 +48,7 @@ impl Catalogs {
 
 impl Catalog {
     fn users(&self) -> impl Iterator<Item = (&Key, &Stored)> {
+        // The key for an empty user name is the prefix of all user keys.
         let prefix = Kind::User.key("");
         let from_prefix = self
             .entries
