@@ -1,6 +1,8 @@
-//! Makes writes to the Raft log wait for free space when the disk is full. Meanwhile the name server does not vote, but
-//! still serves routes. Exiting instead would also stop the broker in the same `minimq node` process, which frees space
-//! by deleting expired messages.
+//! Makes writes to the name server's Raft log wait for free space when the disk is full. Meanwhile the name server does
+//! not vote, but still serves routes.
+//!
+//! The name server waits instead of exiting because it may share its process with a broker (`minimq node`). That broker
+//! must keep running, since it frees space by deleting expired messages.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,6 +18,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct DiskSpace {
     folder: PathBuf,
+    /// The message for the operator. `Some` exactly while the disk is full.
     problem: Mutex<Option<String>>,
     is_stopped: AtomicBool,
 }
@@ -42,7 +45,7 @@ impl DiskSpace {
         self.problem.lock().clone()
     }
 
-    /// Records that the disk is full. Returns any other error.
+    /// If `error` means that the disk is full, records that and returns `Ok`. Any other error is passed back.
     pub(super) fn record_if_full(&self, error: io::Error) -> io::Result<()> {
         if !lacks_space(&error) {
             return Err(error);

@@ -20,8 +20,8 @@ pub(super) fn set_of_three() -> BrokerSet {
     }
 }
 
-/// The report of an intact and electable member of [`set_of_three`], which is named `a`.
-pub(super) fn report_of(broker_id: i64, epoch: i64) -> ReportMemberRequest<'static> {
+/// The heartbeat of a member of [`set_of_three`] whose store is intact and that may be elected. The set's name is `a`.
+pub(super) fn heartbeat_of(broker_id: i64, epoch: i64) -> ReportMemberRequest<'static> {
     ReportMemberRequest {
         broker_name: "a",
         broker_id,

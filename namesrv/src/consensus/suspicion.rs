@@ -141,7 +141,7 @@ impl Brokers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::fixtures::{report_of, set_of_three};
+    use crate::consensus::fixtures::{heartbeat_of, set_of_three};
 
     /// Broker 0 is master. All three have reported at the time 0, each on the connection with its id.
     struct Scene {
@@ -163,7 +163,7 @@ mod tests {
         fn elects_after(&mut self, ids: &[i64], times: std::ops::RangeInclusive<i64>) -> bool {
             for now in times.clone().step_by(100) {
                 for &broker_id in ids {
-                    let report = report_of(broker_id, 1);
+                    let report = heartbeat_of(broker_id, 1);
                     self.brokers.hear(&report, None, now).unwrap();
                     self.brokers.watch(&report, 1500, broker_id as u64);
                 }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::*;
-use crate::consensus::fixtures::{report_of, set_of_three};
+use crate::consensus::fixtures::{heartbeat_of, set_of_three};
 
 fn syncs_in(ms: u64) -> HealthSample {
     let time = Duration::from_millis(ms);
@@ -40,7 +40,7 @@ impl Scene {
         for _ in 0..for_ms / 250 {
             self.now += 250;
             for (broker_id, vitals) in (0..).zip(all) {
-                let report = report_of(broker_id, self.set.epoch);
+                let report = heartbeat_of(broker_id, self.set.epoch);
                 self.brokers.hear(&report, None, self.now).unwrap();
                 self.hands_over |= self
                     .brokers
