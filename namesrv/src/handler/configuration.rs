@@ -12,12 +12,14 @@ use super::{HandlerResult, Refusal, State, success};
 use crate::config::{NamesrvConfig, is_forbidden};
 
 impl State {
-    /// Changes all the given settings, or none if one is unknown, forbidden, without effect, or wrong.
+    /// Applies the settings in the request's body, all or nothing. Refuses the request if a key is unknown, forbidden
+    /// or would have no effect, or if a value is invalid.
     pub(super) fn update_config(
         &self,
         request: &Command,
         connection: &Connection,
     ) -> HandlerResult {
+        // `node_problems` is set only if this name server is part of a *node*: the all-in-one process `minimq node`.
         if self.node_problems.is_some() {
             return Err(Refusal::error(
                 "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For other values, run \
@@ -67,6 +69,8 @@ impl State {
         Ok(success(request))
     }
 
+    /// Answers with the configuration as the body. For admin tools, the header fields (`ext`) also report this server's
+    /// health problems and its deployment: the all-in-one process in which it runs, if any.
     pub(super) fn show_config(&self, request: &Command) -> Command {
         let mut answer = success(request).with_body(self.config.export());
         for (name, value) in self.own_problems().to_fields() {

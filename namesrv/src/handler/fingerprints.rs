@@ -1,5 +1,6 @@
-//! Passes the [fingerprints](minimq_protocol::internal::fingerprint) that brokers register on to clients. A fingerprint
-//! lets a client notice that it has reached a different broker with the same name and address.
+//! Stores the [fingerprint](minimq_protocol::internal::fingerprint) (an identifier) that each broker sends when it
+//! registers, and hands the fingerprints to clients. A client can then notice that it has reached a different broker
+//! with the same name and advertised address, as can happen with containers.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::fingerprint::{
@@ -10,25 +11,28 @@ use super::State;
 use crate::registry::Registry;
 
 impl State {
-    /// Stores the fingerprint of an accepted registration. When one is added, those of departed brokers are dropped.
+    /// Stores the fingerprint from the accepted registration of the broker at `addr`. A new address also prunes the
+    /// entries of brokers that are no longer registered.
     pub(super) fn record_fingerprint(&self, addr: &str, request: &Command, registry: &Registry) {
-        let mut known = self.fingerprints.write();
+        let mut by_address = self.fingerprints.write();
         let Some(fingerprint) = request.ext.get(FINGERPRINT_FIELD) else {
-            known.remove(addr);
+            by_address.remove(addr);
             return;
         };
-        if known.insert(addr.into(), fingerprint.into()).is_none() {
-            known.retain(|addr, _| registry.is_live(addr));
+        if by_address.insert(addr.into(), fingerprint.into()).is_none() {
+            by_address.retain(|addr, _| registry.is_live(addr));
         }
     }
 
-    /// Adds the fingerprints of the brokers in a route or in the list of clusters, if the request asks for them.
+    /// Adds the brokers' fingerprints to the answer to a route query or a cluster info query, if the request asks for
+    /// them.
     pub(super) fn add_fingerprints(&self, request: &Command, answer: Command) -> Command {
         if !request.ext.contains(FINGERPRINTS_FIELD) {
             return answer;
         }
         let topic = request.ext.get("topic");
-        let sets = match topic.and_then(|topic| self.view.route(topic)) {
+        // The broker sets (each a master and its slaves) that host the topic, or all sets if there is no route.
+        let broker_sets = match topic.and_then(|topic| self.view.route(topic)) {
             Some(route) => {
                 Vec::from_iter(route.queues().iter().map(|queue| queue.broker.members()))
             }
@@ -40,11 +44,11 @@ impl State {
                     .map(|set| set.members()),
             ),
         };
-        let known = self.fingerprints.read();
-        let addrs = sets.iter().flat_map(|set| set.addrs.values());
+        let by_address = self.fingerprints.read();
+        let addrs = broker_sets.iter().flat_map(|set| set.addrs.values());
         with_fingerprints(
             answer,
-            addrs.filter_map(|addr| known.get_key_value(&**addr)),
+            addrs.filter_map(|addr| by_address.get_key_value(&**addr)),
         )
     }
 }
