@@ -7,10 +7,11 @@ use std::sync::Arc;
 use minimq_protocol::body::ClusterInfo;
 use parking_lot::Mutex;
 
-/// The names of a cluster and of a set in it.
+/// (cluster name, broker set name).
 type SetName = (Arc<str>, Arc<str>);
 
-/// The absent sets, each with the time (ms) of the first `expire` call after it left; `None` until then.
+/// Maps each absent set to the time (ms) from which its retention counts. `add` leaves the time `None`, and the next
+/// `expire` call fills it in.
 #[derive(Debug, Default)]
 pub(super) struct AbsentSets(Mutex<BTreeMap<SetName, Option<i64>>>);
 
@@ -24,15 +25,15 @@ impl AbsentSets {
         }
     }
 
-    /// Forgets the sets that left at least `kept_ms` ago.
-    pub(super) fn expire(&self, now_ms: i64, kept_ms: i64) {
+    /// Starts the retention period of newly added sets, and forgets the sets that have been absent for `retention_ms`.
+    pub(super) fn expire(&self, now_ms: i64, retention_ms: i64) {
         self.0
             .lock()
-            .retain(|_, since_ms| now_ms - *since_ms.get_or_insert(now_ms) < kept_ms);
+            .retain(|_, since_ms| now_ms - *since_ms.get_or_insert(now_ms) < retention_ms);
     }
 
-    /// Adds the names of the sets that have not come back to their clusters.
-    pub(super) fn add_to(&self, info: &mut ClusterInfo) {
+    /// Lists each absent set under its cluster in `info`, without addresses. Skips sets that have registered again.
+    pub(super) fn add_to_cluster_info(&self, info: &mut ClusterInfo) {
         for (cluster, name) in self.0.lock().keys() {
             if !info.broker_addr_table.contains_key(&**name) {
                 let names = info
@@ -54,7 +55,7 @@ mod tests {
         let absent = AbsentSets::default();
         let names = || {
             let mut info = ClusterInfo::default();
-            absent.add_to(&mut info);
+            absent.add_to_cluster_info(&mut info);
             info.cluster_addr_table.remove("C").unwrap_or_default()
         };
         for name in ["a", "b", "c"] {

@@ -1,13 +1,14 @@
-//! Removes the write permission of a broker before it is stopped, and restores it. The change is only in memory, and
-//! the next changed registration replaces it.
+//! Removes a broker's write permission from the name server's routes, so that producers avoid the broker before it is
+//! stopped, and restores the permission. The change is only in memory, and is overwritten when the broker next
+//! registers changed topics.
 
 use minimq_protocol::perm;
 
 use super::{Change, Registry, TopicQueue};
 
 impl Registry {
-    /// Clears the write bit of all queues at a broker name. Returns the number of topics with queues there, including
-    /// those that had no write bit.
+    /// Clears the write bit of all queues of a broker name, and remembers which topics had it. Returns the number of
+    /// topics with queues on that broker, writable or not, and the event that describes the change.
     pub fn wipe_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         for entry in &self.view.topics {
             let queue = entry.value().queue_of(broker);
@@ -19,8 +20,9 @@ impl Registry {
         self.set_permissions(broker, false, |_, perm| perm & !perm::WRITE)
     }
 
-    /// Gives all queues at a broker name the permission that was registered. RocketMQ sets read and write instead, which
-    /// opens read-only topics and sets that are being drained.
+    /// Restores the write bits that `wipe_write_permission` cleared, and returns the same kind of result. RocketMQ
+    /// makes all queues readable and writable instead, which also opens read-only topics and brokers that are being
+    /// drained.
     pub fn add_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         let wiped = self.write_wiped_topics.remove(broker).unwrap_or_default();
         self.set_permissions(broker, true, |topic, perm| {
@@ -32,17 +34,19 @@ impl Registry {
         })
     }
 
+    /// Replaces the permission of the broker's queues in each topic with `new_perm(topic, old_perm)`. `write` only
+    /// labels the returned event: `true` for restored, `false` for removed.
     fn set_permissions(
         &mut self,
         broker: &str,
         write: bool,
-        change: impl Fn(&str, i32) -> i32,
+        new_perm: impl Fn(&str, i32) -> i32,
     ) -> (usize, Vec<Change>) {
-        let topics = self.change_queues(
+        let topic_count = self.change_queues(
             |_, route| route.queue_of(broker).is_some(),
             |topic, queue| {
                 let perm = if &**queue.broker.name() == broker {
-                    change(topic, queue.perm)
+                    new_perm(topic, queue.perm)
                 } else {
                     queue.perm
                 };
@@ -52,16 +56,16 @@ impl Registry {
                 })
             },
         );
-        if topics == 0 {
+        if topic_count == 0 {
             return (0, Vec::new());
         }
         let broker = broker.into();
         (
-            topics,
+            topic_count,
             vec![Change::Permission {
                 broker,
                 write,
-                topics,
+                topics: topic_count,
             }],
         )
     }

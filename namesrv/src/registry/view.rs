@@ -95,7 +95,7 @@ impl View {
     /// Like `cluster_info`, but the clusters also list the broker names that have recently lost their last address.
     pub(crate) fn cluster_info_with_absent_sets(&self) -> ClusterInfo {
         let mut info = self.cluster_info();
-        self.absent.add_to(&mut info);
+        self.absent.add_to_cluster_info(&mut info);
         info
     }
 
