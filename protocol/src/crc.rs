@@ -1,8 +1,8 @@
-//! The checksum of a message's body (`MessageDecoder` of RocketMQ 4.9.8). A second checksum, the seal, covers the whole
-//! stored record: see [`crate::message::check`].
+//! The checksum of a message's body (`MessageDecoder` of RocketMQ 4.9.8). A separate checksum covers the whole stored
+//! record: see [`crate::message::check`].
 
-/// The bits of a CRC-32 that RocketMQ stores.
-pub(crate) const CRC_BITS: u32 = 0x7FFF_FFFF;
+/// RocketMQ stores only the low 31 bits of a CRC-32.
+pub(crate) const CRC_MASK: u32 = 0x7FFF_FFFF;
 
 /// CRC-32 (IEEE 802.3, as in zlib) of a stored body, with the highest bit cleared. 0 if there is no body.
 ///
@@ -12,7 +12,8 @@ pub fn body_crc(body: &[u8]) -> i32 {
     BodyHash::of(body).crc()
 }
 
-/// All 32 bits of a body's CRC, which the whole-record checksum needs. The default is the CRC of an empty body.
+/// The unmasked CRC-32 of a body, which is also an input to the whole-record checksum. The default is the CRC of an
+/// empty body.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BodyHash(pub(crate) u32);
 
@@ -23,9 +24,9 @@ impl BodyHash {
         Self(crc32fast::hash(body))
     }
 
-    /// See [`body_crc`].
+    /// The 31-bit CRC that is stored in a record, as [`body_crc`] returns it.
     #[must_use]
     pub fn crc(self) -> i32 {
-        (self.0 & CRC_BITS).cast_signed()
+        (self.0 & CRC_MASK).cast_signed()
     }
 }

@@ -5,17 +5,18 @@
 pub struct JavaHash(i32);
 
 impl JavaHash {
-    /// Continues with `text`.
+    /// Returns the hash with `text` appended to the input.
     #[must_use]
     pub fn update(self, text: &str) -> Self {
         let mut hash = self.0;
         if text.is_ascii() {
-            // Four bytes a step: only one multiplication of each step waits for the step before.
-            let (steps, rest) = text.as_bytes().as_chunks::<4>();
-            for step in steps {
-                let [a, b, c, d] = step.map(i32::from);
-                let part = ((a * 31 + b) * 31 + c) * 31 + d;
-                hash = hash.wrapping_mul(31_i32.pow(4)).wrapping_add(part);
+            // The same formula, unrolled for speed: only one multiplication per four bytes depends on the previous
+            // `hash`, so the CPU can overlap the others.
+            let (chunks, rest) = text.as_bytes().as_chunks::<4>();
+            for chunk in chunks {
+                let [a, b, c, d] = chunk.map(i32::from);
+                let chunk_hash = ((a * 31 + b) * 31 + c) * 31 + d;
+                hash = hash.wrapping_mul(31_i32.pow(4)).wrapping_add(chunk_hash);
             }
             for &byte in rest {
                 hash = hash.wrapping_mul(31).wrapping_add(i32::from(byte));
@@ -34,7 +35,7 @@ impl JavaHash {
         self.0
     }
 
-    /// The absolute value, as the index file stores it; 0 if it does not fit.
+    /// The hash as stored in the index file, which finds messages by key: the absolute value, or 0 for `i32::MIN`.
     #[must_use]
     pub fn index_hash(self) -> i32 {
         self.0.checked_abs().unwrap_or(0)

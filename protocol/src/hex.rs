@@ -25,9 +25,9 @@ pub fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// Reads digits in any case. `None` if their number is odd or another character occurs.
+/// Decodes upper- or lower-case hexadecimal text. `None` if its length is odd or it contains another character.
 ///
-/// RocketMQ reads any character as some digit, and so accepts texts that are no ids.
+/// This is stricter than RocketMQ, which does not reject invalid characters.
 #[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = vec![0; text.len() / 2];
@@ -43,12 +43,12 @@ pub fn decode_into(text: &str, out: &mut [u8]) -> Option<()> {
     }
     for (byte, pair) in out.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
         let [high, low] = *pair else { return None };
-        *byte = digit(high)? << 4 | digit(low)?;
+        *byte = digit_value(high)? << 4 | digit_value(low)?;
     }
     Some(())
 }
 
-fn digit(character: u8) -> Option<u8> {
+fn digit_value(character: u8) -> Option<u8> {
     match character {
         b'0'..=b'9' => Some(character - b'0'),
         b'A'..=b'F' => Some(character - b'A' + 10),

@@ -1,12 +1,14 @@
 //! JSON as RocketMQ reads and writes it with the Java library fastjson (`RemotingSerializable` of RocketMQ 4.9.8): a
 //! tolerant reader, and a writer with two flavours, standard JSON and fastjson's dialect.
 //!
-//! * `error`: what can be wrong with a text or with a value in it.
-//! * `value`: the parsed tree, member lookup as the Java library does it.
-//! * `reader`: text to tree. `reference`: `{"$ref":"$.path"}` replaced by what it points to.
-//! * `writer`: both flavours, compact and indented. `convert`: Rust values from and to JSON.
+//! * `error`: syntax and conversion errors.
+//! * `value`: the parsed tree, whose object members are looked up by fastjson's rules.
+//! * `reader`: parses text into the tree.
+//! * `reference`: resolves fastjson's references, `{"$ref":"$.path"}`, to the values that they point to.
+//! * `writer`: writes either flavour, compact or indented.
+//! * `convert`: converts Rust values from and to JSON.
 //!
-//! [`crate::body`] declares the bodies. The JSON headers of frames are read in [`crate::command`].
+//! [`crate::body`] declares the JSON bodies of requests and responses. [`crate::command`] parses JSON frame headers.
 
 mod convert;
 mod error;
@@ -26,8 +28,8 @@ use std::borrow::Cow;
 
 /// Reads a value of type `T` from a body or a file, within the default [`Limits`].
 ///
-/// Replaces bytes that are not UTF-8 by U+FFFD, as Java does. Returns [`BodyError::Empty`] for `null` and for a text
-/// of blanks.
+/// Replaces bytes that are not UTF-8 by U+FFFD, as Java does. Returns [`BodyError::Empty`] if the input is `null` or
+/// only whitespace.
 pub fn decode<T: FromValue>(bytes: &[u8]) -> Result<T, BodyError> {
     decode_with(bytes, Limits::default())
 }
@@ -49,8 +51,8 @@ pub fn encode<T: ToJson + ?Sized>(value: &T, flavour: Flavour) -> Vec<u8> {
     writer.into_bytes()
 }
 
-/// Writes `value` as Java writes its configuration files: indented by tabs, with one member on each line, but tables
-/// with number keys on one line.
+/// Writes `value` as RocketMQ writes its configuration files: indented by tabs, with one member on each line. A map
+/// with numeric keys stays on a single line.
 pub fn encode_pretty<T: ToJson + ?Sized>(value: &T, flavour: Flavour) -> Vec<u8> {
     let mut writer = Writer::indented(flavour);
     value.write(&mut writer);

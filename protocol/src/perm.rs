@@ -6,10 +6,10 @@ pub const PRIORITY: i32 = 8;
 pub const READ: i32 = 4;
 /// Messages may be sent.
 pub const WRITE: i32 = 2;
-/// Automatically created topics may take this topic's settings.
+/// The topic may serve as the template for automatically created topics.
 pub const INHERIT: i32 = 1;
 
-/// Whether only bits with a meaning are set.
+/// Whether no bits other than `READ`, `WRITE` and `INHERIT` are set.
 #[doc(hidden)]
 #[must_use]
 pub fn is_valid(perm: i32) -> bool {
@@ -28,13 +28,13 @@ pub fn is_writable(perm: i32) -> bool {
     perm & WRITE != 0
 }
 
-/// Whether automatically created topics may take this topic's settings.
+/// Whether the topic may serve as the template for automatically created topics.
 #[must_use]
 pub fn is_inherited(perm: i32) -> bool {
     perm & INHERIT != 0
 }
 
-/// The permission as text, for lists and remarks: `RWX`, with `-` for missing bits.
+/// Formats the bits as `RWX` (read, write, inherit), with `-` for each missing bit.
 #[must_use]
 pub fn text(perm: i32) -> &'static str {
     match perm & (READ | WRITE | INHERIT) {

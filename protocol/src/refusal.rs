@@ -3,11 +3,12 @@
 
 use crate::Command;
 
-/// The ext field with the kind.
+/// The name of the header field that carries the `RefusalKind`.
 #[doc(hidden)]
 pub const FIELD: &str = "refusal";
 
-/// The ext field of a request that a former master has passed on to the new one, and of its answer.
+/// The name of the header field that marks a request which a former master has forwarded to the new master. The answer
+/// carries the field too.
 #[doc(hidden)]
 pub const FORWARDED: &str = "forwarded";
 
@@ -15,7 +16,7 @@ pub const FORWARDED: &str = "forwarded";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RefusalKind {
-    /// Another member of the broker set is master, or is about to be. Ask the name servers and try again.
+    /// Another broker of this master-slave set is master, or is about to be. Refresh the route and try again.
     NotMaster,
     /// The broker is stopping. Ask the name servers and try again.
     Stopping,
@@ -31,13 +32,14 @@ pub enum RefusalKind {
     Unconfirmed,
     /// The topic no longer takes messages in the queue that was chosen, or is being resized. Ask the name servers and try again.
     StaleRoute,
-    /// The topic's attribute `message.type` names another type.
+    /// The message's type differs from the topic's attribute `message.type`.
     WrongMessageType,
     /// The bodies that a proxy has sent exceed this broker's `maxMessageSize`.
     BodyTooLarge,
     /// A quota of the topic or the account is used up, and nothing was stored. The remark says how long to wait.
     Quota,
-    /// The broker is still reading the recent messages of a topic with `dedup.window`. Try the same broker again.
+    /// The topic has deduplication (`dedup.window`), and the broker is still reading its recent messages in order to
+    /// recognize duplicates. Try the same broker again.
     ReadingLog,
 }
 
@@ -57,7 +59,7 @@ const NAMES: [(RefusalKind, &str); 12] = [
 ];
 
 impl RefusalKind {
-    /// The value of the field.
+    /// This kind's name on the wire.
     #[doc(hidden)]
     pub fn name(self) -> &'static str {
         let found = NAMES.iter().find(|(kind, _)| *kind == self);

@@ -13,14 +13,14 @@ const LOCALTIME: &str = "/etc/localtime";
 pub fn local() -> TimeZone {
     static LOCAL: OnceLock<TimeZone> = OnceLock::new();
     LOCAL
-        .get_or_init(|| find().unwrap_or(TimeZone::UTC))
+        .get_or_init(|| detect_zone().unwrap_or(TimeZone::UTC))
         .clone()
 }
 
 /// Returns a message if `TZ` is set to an unknown zone, so that all times are in UTC.
 pub fn problem() -> Option<String> {
     let name = std::env::var_os("TZ")?;
-    find().is_none().then(|| {
+    detect_zone().is_none().then(|| {
         format!(
             "TZ={} names no time zone, so all times are UTC: set a name as Asia/Shanghai or Europe/Berlin",
             name.display()
@@ -28,18 +28,20 @@ pub fn problem() -> Option<String> {
     })
 }
 
-fn find() -> Option<TimeZone> {
-    TimeZone::try_system().ok().or_else(bundled)
+fn detect_zone() -> Option<TimeZone> {
+    TimeZone::try_system()
+        .ok()
+        .or_else(find_in_bundled_database)
 }
 
-/// Finds the zone in the program's own data, in case the machine lacks its file: small container images have few
-/// zones, and Debian has the old names (`PRC`, `US/Pacific`) in a separate package.
-fn bundled() -> Option<TimeZone> {
-    let target = || std::fs::read_link(LOCALTIME).map(OsString::from).ok();
-    let named = std::env::var_os("TZ").or_else(target)?;
-    let named = named.to_str()?.trim_start_matches(':');
-    let name = named
+/// Looks the zone up in the database that is compiled into this program. The machine may lack the zone's file: small
+/// container images have few zones, and Debian has the old names (`PRC`, `US/Pacific`) in a separate package.
+fn find_in_bundled_database() -> Option<TimeZone> {
+    let localtime_target = || std::fs::read_link(LOCALTIME).map(OsString::from).ok();
+    let name_or_path = std::env::var_os("TZ").or_else(localtime_target)?;
+    let name_or_path = name_or_path.to_str()?.trim_start_matches(':');
+    let name = name_or_path
         .rsplit_once("zoneinfo/")
-        .map_or(named, |(_, name)| name);
+        .map_or(name_or_path, |(_, name)| name);
     TimeZoneDatabase::bundled().get(name).ok()
 }

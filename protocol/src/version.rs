@@ -1,16 +1,19 @@
-//! Protocol versions (`MQVersion` of RocketMQ 4.9.8): indices in a fixed list of 613 names, and the versions on which
-//! behaviour depends (`RemotingCommand` of RocketMQ 4.9.8).
+//! The version numbers that RocketMQ peers send in each command. A version is an ordinal of the Java enum `MQVersion`,
+//! which has 613 names in RocketMQ 4.9.8. This file lists the versions on which behaviour depends, and converts an
+//! ordinal to its name.
 
 use std::borrow::Cow;
 
 /// The version in commands of this program: V4_9_8, the release it is compatible with.
 pub const CURRENT: i32 = V4_9_8;
 
-/// From this version on, consumers answer the forwarded requests 220 and 221.
+/// From this version on, consumers handle a broker's requests to reset their offsets (code 220) and to report them
+/// (221).
 pub const V3_0_7_SNAPSHOT: i32 = 28;
 /// From this version on, a broker registers with a `RegisterBrokerBody` (code 103).
 pub const V3_0_11: i32 = 37;
-/// From this version on, consumers answer the forwarded requests 307 and 309.
+/// From this version on, consumers answer a broker's requests to report their running info (code 307) and to consume a
+/// given message (309).
 pub const V3_1_8_SNAPSHOT: i32 = 62;
 /// From this version on, `maxReconsumeTimes` in a header overrides the group's setting.
 pub const V3_4_9: i32 = 121;
@@ -18,9 +21,9 @@ pub const V3_4_9: i32 = 121;
 pub const V4_1_0_SNAPSHOT: i32 = 232;
 /// What release 4.2.0 sends.
 pub const V4_2_0_SNAPSHOT: i32 = 252;
-/// The last version that leaves `_UNIQUE_KEY_QUERY` out of signatures.
+/// The last version that leaves the header field `_UNIQUE_KEY_QUERY` out of ACL signatures.
 pub const V4_9_3: i32 = 399;
-/// From this version on, clients read standard JSON in the answer to code 105.
+/// From this version on, clients read standard JSON in the answer to a route query (code 105).
 pub const V4_9_4: i32 = 401;
 /// The release this program is compatible with.
 pub const V4_9_8: i32 = 409;
@@ -31,7 +34,7 @@ pub const V5_0_0: i32 = 413;
 pub const HIGHER_VERSION: i32 = 612;
 
 /// The irregular names at the beginning of the list.
-const FIRST: [&str; 16] = [
+const IRREGULAR_NAMES: [&str; 16] = [
     "V3_0_0_SNAPSHOT",
     "V3_0_0_ALPHA1",
     "V3_0_0_BETA1",
@@ -56,16 +59,17 @@ pub fn name(version: i32) -> Cow<'static, str> {
     let Ok(index) = usize::try_from(version) else {
         return Cow::Borrowed("HIGHER_VERSION");
     };
-    if let Some(name) = FIRST.get(index) {
+    if let Some(name) = IRREGULAR_NAMES.get(index) {
         return Cow::Borrowed(name);
     }
     // Each release has two numbers: an even one for its SNAPSHOT, and the following odd one. Round up to the odd one.
     let release = version + (1 - version % 2);
+    // The ranges follow the layout of `MQVersion`. From 4.0 on, each minor version has 10 releases, so 20 ordinals.
     let (major, minor, patch) = match release {
         ..47 => (3, 0, (release - 15) / 2),
         47..67 => (3, 1, (release - 47) / 2),
         67..87 => (3, 2, (release - 67) / 2),
-        // Nine releases each, with the patch numbers 1 to 9.
+        // 3.3 to 3.9 have nine releases each (18 ordinals), with the patch numbers 1 to 9.
         87..213 => (3, 3 + (release - 87) / 18, 1 + (release - 87) % 18 / 2),
         213..413 => (4, (release - 213) / 20, (release - 213) % 20 / 2),
         413..612 => (5, (release - 413) / 20, (release - 413) % 20 / 2),

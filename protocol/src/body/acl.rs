@@ -1,4 +1,8 @@
-//! Access control bodies (`AclConfig` of RocketMQ 4.9.8).
+//! JSON bodies with the accounts of RocketMQ 4.x's access control, and the versions of its ACL files (`AclConfig` of
+//! RocketMQ 4.9.8).
+//!
+//! In `body!`, the string after each field is its JSON name, and `: Fastjson` selects the JSON dialect of Java's
+//! fastjson library.
 
 use super::{DataVersion, body};
 use crate::json;
@@ -10,11 +14,11 @@ body! {
     pub struct PlainAccessConfig: Fastjson {
         /// Name of the account.
         access_key: Option<String> = "accessKey";
-        /// May do everything.
+        /// Whether the account is an administrator, with all permissions.
         admin: bool = "admin";
-        /// Permission on groups not named, such as `SUB`.
+        /// Permission on groups that are not in `group_perms`, such as `SUB`.
         default_group_perm: Option<String> = "defaultGroupPerm";
-        /// Permission on topics that are not listed, such as `DENY`.
+        /// Permission on topics that are not in `topic_perms`, such as `DENY`.
         default_topic_perm: Option<String> = "defaultTopicPerm";
         /// `group=PERM` items.
         group_perms: Option<Vec<String>> = "groupPerms";
@@ -22,7 +26,7 @@ body! {
         secret_key: Option<String> = "secretKey";
         /// `topic=PERM` items.
         topic_perms: Option<Vec<String>> = "topicPerms";
-        /// Addresses that need no signature.
+        /// Client addresses from which this account's requests need no signature.
         white_remote_address: Option<String> = "whiteRemoteAddress";
     }
 }
@@ -31,7 +35,7 @@ body! {
     /// Answer to GET_BROKER_CLUSTER_ACL_CONFIG (54), brokers 4.6.0 to 4.9.7.
     #[derive(Eq)]
     pub struct AclConfig: Fastjson {
-        /// Addresses that need no signature at all.
+        /// Client addresses whose requests need no signature, whatever their account.
         global_white_addrs: Option<Vec<String>> = "globalWhiteAddrs";
         /// The accounts.
         plain_access_configs: Option<Vec<PlainAccessConfig>> = "plainAccessConfigs";

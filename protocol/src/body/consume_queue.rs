@@ -1,5 +1,8 @@
 //! JSON bodies for inspecting the entries of a consume queue (a queue's index into the commit log), and for validating
-//! a subscription.
+//! a subscription. An entry may have an *extended entry* in a separate file, with data for filtering.
+//!
+//! In `body!`, `= "name"` is a field's JSON name, and `: Fastjson` means that the body is written in the dialect of the
+//! Java library fastjson. Numbers in parentheses are request codes.
 
 use super::{SubscriptionData, body};
 
@@ -7,7 +10,7 @@ body! {
     /// One consume queue entry.
     #[derive(Eq)]
     pub struct ConsumeQueueData: Fastjson {
-        /// Bloom bits of the entry, as text.
+        /// The Bloom filter bitmap of the SQL filters that matched the message, as text.
         bit_map: Option<String> = "bitMap";
         /// Whether the message matches the subscription.
         eval: bool = "eval";
@@ -30,9 +33,9 @@ body! {
     pub struct QueryConsumeQueueResponseBody: Fastjson {
         /// The group's filter as text.
         filter_data: Option<String> = "filterData";
-        /// One past the last index.
+        /// The queue offset after the queue's last entry.
         max_queue_index: i64 = "maxQueueIndex";
-        /// The first index.
+        /// The queue offset of the queue's first entry.
         min_queue_index: i64 = "minQueueIndex";
         /// The entries.
         queue_data: Option<Vec<ConsumeQueueData>> = "queueData", default Some(Vec::new());

@@ -1,16 +1,19 @@
-//! The broker's file `consumerFilter.json`: filters registered by heartbeats (`ConsumerFilterManager` of RocketMQ
-//! 4.9.8).
+//! The JSON format of the broker's file `consumerFilter.json`, which holds the message filters that consumer groups
+//! register through their heartbeats (`ConsumerFilterManager` of RocketMQ 4.9.8).
+//!
+//! In `body!`, each field is followed by its JSON name. `Fastjson` selects the JSON dialect of that Java library, and
+//! `large` raises the size limit.
 
 use super::body;
 use std::collections::BTreeMap;
 
 body! {
-    /// The bits a filter sets in a bloom filter.
+    /// The bits that represent one consumer filter in a Bloom filter.
     #[derive(Eq)]
     pub struct BloomFilterData: Fastjson {
-        /// Size of the filter, bits.
+        /// The size of the Bloom filter, in bits.
         bit_num: i32 = "bitNum";
-        /// The bits.
+        /// The positions of the bits that are set.
         bit_pos: Vec<i32> = "bitPos";
     }
 }
@@ -19,21 +22,21 @@ body! {
     /// The filter of one group on one topic.
     #[derive(Eq)]
     pub struct ConsumerFilterData: Fastjson {
-        /// Its bloom bits.
+        /// The bits that represent this filter in a Bloom filter.
         bloom_filter_data: Option<BloomFilterData> = "bloomFilterData";
-        /// When it was registered, ms.
+        /// When the filter was registered, in ms since 1970.
         born_time: i64 = "bornTime";
-        /// Version the client gave it.
+        /// The version that the client gave the filter.
         client_version: i64 = "clientVersion";
         /// The group.
         consumer_group: String = "consumerGroup";
         /// Only for people who read the file. [`ConsumerFilterData::is_dead`] decides; Java ignores this field too.
         dead: bool = "dead";
-        /// When the last consumer left, ms; 0 if there are consumers.
+        /// When the last consumer left, in ms since 1970; 0 if there are consumers.
         dead_time: i64 = "deadTime";
         /// The expression.
         expression: Option<String> = "expression";
-        /// Its type, such as `SQL92`.
+        /// The language of the expression, such as `SQL92`.
         expression_type: Option<String> = "expressionType";
         /// The topic.
         topic: String = "topic";

@@ -1,5 +1,8 @@
-//! Statistics of a filter server, the process that runs consumers' WebAssembly message filters for a broker: the answer
-//! to GET_FILTER_STATS, which only mini-MQ has.
+//! Statistics of a filter server, the process that runs consumers' WebAssembly message filters for a broker. They are
+//! the answer to `GET_FILTER_STATS`, a request that only mini-MQ has.
+//!
+//! `body!` declares a struct with the JSON name of each field. `Standard` means that it is written as standard JSON,
+//! not in the dialect of Java's Fastjson.
 
 use super::body;
 
@@ -8,7 +11,7 @@ body! {
     /// `failed`.
     #[derive(Eq)]
     pub struct FilterStats: Standard {
-        /// Name given at the upload.
+        /// The filter's name, as given when its module was uploaded.
         class_name: String = "className";
         /// Consumer group.
         consumer_group: String = "consumerGroup";
@@ -18,7 +21,7 @@ body! {
         failed: i64 = "failed";
         /// Failures since the last success.
         failures_in_a_row: i64 = "failuresInARow";
-        /// SHA-256 of the upload, hexadecimal.
+        /// SHA-256 of the uploaded module, in hexadecimal.
         hash: String = "hash";
         /// The last failure, with the message's offset.
         last_error: Option<String> = "lastError";
@@ -26,7 +29,7 @@ body! {
         matched: i64 = "matched";
         /// Memory of the filter's WebAssembly instance in bytes; 0 without an instance.
         memory: i64 = "memory";
-        /// Bytes of the module.
+        /// Size of the module in bytes.
         module_size: i64 = "moduleSize";
         /// Median time for a message, ns.
         p50_nanos: i64 = "p50Nanos";
@@ -34,7 +37,10 @@ body! {
         p99_nanos: i64 = "p99Nanos";
         /// Messages that the filter was called for.
         received: i64 = "received";
-        /// `active`, `backing off` (timed out a moment ago) or `failing` (20 failures in a row and more, or a queue that cannot get past a message).
+        /// One of:
+        /// - `active`: the filter runs normally.
+        /// - `backing off`: the filter has recently timed out.
+        /// - `failing`: the filter has failed at least 20 times in a row, or a queue is stuck at one message.
         state: String = "state";
         /// Topic.
         topic: String = "topic";
@@ -49,13 +55,13 @@ body! {
     pub struct FilterServerStats: Standard {
         /// Address of the broker that the filter server serves.
         broker_addr: String = "brokerAddr";
-        /// That broker's name; nothing before the first registration.
+        /// That broker's name. `None` until the filter server has registered with the broker.
         broker_name: Option<String> = "brokerName";
         /// The filters, by topic and group.
         filters: Vec<FilterStats> = "filters";
-        /// Bytes of all instances' memories.
+        /// Total memory of all WebAssembly instances, in bytes.
         instance_memory: i64 = "instanceMemory";
-        /// Instances alive.
+        /// The number of live WebAssembly instances.
         instances: i64 = "instances";
         /// Pulls in flight.
         pulls: i64 = "pulls";

@@ -1,10 +1,14 @@
-//! Small bodies: tables of strings and lists of names.
+//! JSON bodies that consist of a table of strings or a list of names. Numbers in parentheses are request codes.
+//!
+//! In `body!`, the string after each field is its JSON name, `: Fastjson` selects the JSON dialect of Java's fastjson
+//! library, and `large` raises the size limit.
 
 use super::body;
 use std::collections::BTreeMap;
 
 body! {
-    /// A table of strings: answers 28 (runtime information), 103 (order topics) and 219 (a KV namespace).
+    /// A table of strings: the answer to `GET_BROKER_RUNTIME_INFO` (28), `GET_KVLIST_BY_NAMESPACE` (219) and
+    /// `REGISTER_BROKER` (103). For the last, it holds the configuration of ordered topics.
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct KvTable: Fastjson, large {
@@ -18,13 +22,14 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct KvConfigTable: Fastjson, large {
-        /// Namespace → key → value. Required: a file without it is refused.
+        /// Namespace → key → value. `None` if the file lacks the field, in which case the name server rejects the file.
         config_table: Option<BTreeMap<String, BTreeMap<String, String>>> = "configTable";
     }
 }
 
 body! {
-    /// A list of topics: answers 206, 224, 304, 305, 311, 312, 313.
+    /// The answer to the requests that list topics, such as `GET_ALL_TOPIC_LIST_FROM_NAMESERVER` (206) and
+    /// `GET_TOPICS_BY_CLUSTER` (224).
     #[derive(Eq)]
     pub struct TopicList: Fastjson, large {
         /// Address of some broker; only in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304).
@@ -49,7 +54,7 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct ConsumerIdList: Fastjson {
-        /// Client ids, one a connection.
+        /// The client id of each connection.
         consumer_id_list: Vec<String> = "consumerIdList";
     }
 }

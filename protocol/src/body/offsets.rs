@@ -1,12 +1,15 @@
 //! JSON tables of consumer offsets and delay-level offsets, as sent to slaves and stored in files
 //! (`OffsetSerializeWrapper` of RocketMQ 4.9.8), and the event that reports a corrected offset.
+//!
+//! In `body!`, the string after each field is its JSON name. `: Standard` writes valid JSON, and `: Fastjson` the
+//! dialect of Java's fastjson library, in which numbers and objects can be keys. `large` raises the size limit.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// Offsets of all groups: the answer to `GET_ALL_CONSUMER_OFFSET` (43), `consumerOffset.json`,
-    /// `lmqConsumerOffset.json`.
+    /// Offsets of all groups: the answer to `GET_ALL_CONSUMER_OFFSET` (43), and the content of the files
+    /// `consumerOffset.json` and `lmqConsumerOffset.json`.
     #[derive(Eq)]
     pub struct ConsumerOffsetWrapper: Standard, large {
         /// `topic@group` → offset, for light message queues (LMQ); `None` if that feature is off.
@@ -17,7 +20,8 @@ body! {
 }
 
 body! {
-    /// Offsets of the delay levels: the answer to `GET_ALL_DELAY_OFFSET` (45), `delayOffset.json`.
+    /// The delivery progress of each delay level: the answer to `GET_ALL_DELAY_OFFSET` (45), and the content of the
+    /// file `delayOffset.json`.
     #[derive(Eq)]
     pub struct DelayOffsetWrapper: Standard {
         /// Delay level → offset.

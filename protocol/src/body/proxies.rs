@@ -1,10 +1,13 @@
-//! The status reports that proxies send to name servers, and the list of proxies that admin tools read from there.
+//! The status reports that gRPC proxies send to name servers, and the list of proxies that admin tools read from there.
+//!
+//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
+//! Fastjson dialect, and `large` raises the body's size limit.
 
 use super::body;
 use crate::internal::health::Problem;
 
 body! {
-    /// Body of REPORT_PROXY (31060).
+    /// A proxy's status: the body of the request `REPORT_PROXY`.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ProxyReport: Standard {
@@ -36,13 +39,13 @@ body! {
         is_away: bool = "away";
         /// The proxy's last report.
         report: ProxyReport = "report";
-        /// The age of that report.
+        /// Milliseconds since the proxy's last report.
         silent_ms: i64 = "silentMillis";
     }
 }
 
 body! {
-    /// Answer to GET_PROXIES (31061).
+    /// The answer to the request `GET_PROXIES`.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ProxyList: Standard, large {

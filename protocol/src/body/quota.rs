@@ -1,4 +1,7 @@
-//! The rate quotas of a broker and their usage: the JSON answer to GET_QUOTAS, which only mini-MQ has.
+//! The rate quotas of a broker and their usage: the JSON answer to the request GET_QUOTAS, which only mini-MQ has.
+//!
+//! `body!` declares a struct with the JSON name of each field. `Standard` selects standard JSON instead of the dialect
+//! of RocketMQ's Java library, and `large` raises the size limit for parsing.
 
 use super::body;
 
@@ -8,7 +11,7 @@ body! {
     pub struct QuotaUsage: Standard {
         /// One-way sends that the quota has dropped. They count in `limited` too.
         dropped: i64 = "dropped";
-        /// `topic`, `group` or `account`.
+        /// What the quota applies to: `topic`, `group` or `account`.
         kind: String = "kind";
         /// The allowed messages or bytes per second.
         limit: i64 = "limit";
@@ -18,7 +21,7 @@ body! {
         limited_ago_ms: Option<i64> = "limitedAgoMs";
         /// The name of the topic, group or account.
         name: String = "name";
-        /// `send.rate`, `send.bytes` or `consume.rate`.
+        /// What the quota limits: `send.rate`, `send.bytes` or `consume.rate`.
         quota: String = "quota";
         /// Messages or bytes per second, over the last five seconds.
         rate: f64 = "rate";
@@ -28,7 +31,7 @@ body! {
 }
 
 body! {
-    /// Answer to GET_QUOTAS (31086).
+    /// The answer to GET_QUOTAS.
     #[non_exhaustive]
     pub struct QuotaList: Standard, large {
         /// The quotas of topics, of groups and of accounts, each sorted by name.

@@ -1,4 +1,8 @@
-//! Routes and the cluster table, as the name server answers them (`TopicRouteData` of RocketMQ 4.9.8).
+//! The JSON bodies in which a name server returns a topic's route (its brokers and queues) and the brokers of each
+//! cluster (`TopicRouteData` of RocketMQ 4.9.8).
+//!
+//! In `body!`, `= "name"` is a field's JSON name, `| "alias"` is also accepted when reading, and `: Standard` means
+//! that the body is written as standard JSON. Numbers in parentheses are request codes.
 
 use super::body;
 use std::collections::BTreeMap;
@@ -11,24 +15,25 @@ body! {
         broker_name: String = "brokerName";
         /// Permission bits: 4 read, 2 write, 1 inherit.
         perm: i32 = "perm";
-        /// Queues that can be read.
+        /// The number of queues that consumers read.
         read_queue_nums: i32 = "readQueueNums";
-        /// Bits: 1 unit topic, 2 has unit subscription. Spelled `topicSynFlag` up to 4.8.0 and in Go.
+        /// Flags of RocketMQ's "unit mode" (`TopicSysFlag`): 1 unit topic, 2 has a unit subscription. RocketMQ up to
+        /// 4.8.0 and the Go client spell the name `topicSynFlag`.
         topic_sys_flag: i32 = "topicSysFlag" | "topicSynFlag";
-        /// Queues that can be written.
+        /// The number of queues that producers write to.
         write_queue_nums: i32 = "writeQueueNums";
     }
 }
 
 body! {
-    /// One broker: a master and its slaves.
+    /// A master and its slaves, which share one broker name.
     #[derive(Eq, Hash)]
     pub struct BrokerData: Standard {
         /// Broker id (0 = master) → `ip:port`.
         broker_addrs: BTreeMap<i64, String> = "brokerAddrs";
         /// Name of the broker.
         broker_name: String = "brokerName";
-        /// Its cluster. Absent in 3.x.
+        /// The name of the broker's cluster. RocketMQ 3.x omits it.
         cluster: Option<String> = "cluster";
     }
 }
@@ -36,17 +41,17 @@ body! {
 body! {
     /// Answer to GET_ROUTEINFO_BY_TOPIC (105).
     ///
-    /// Java sends `Flavour::Fastjson` to old clients without `acceptStandardJsonOnly`,
-    /// but all clients can read the standard form.
+    /// RocketMQ's name server answers old clients in the non-standard dialect of the Java library fastjson, unless the
+    /// request sets `acceptStandardJsonOnly`. That is not needed here, because all clients can read standard JSON.
     #[derive(Eq)]
     pub struct TopicRouteData: Standard {
         /// The brokers that hold the topic.
         broker_datas: Vec<BrokerData> = "brokerDatas";
-        /// Broker address → addresses of its filter servers; always written.
+        /// Broker address → addresses of its filter servers. Serialized even if empty.
         filter_server_table: BTreeMap<String, Vec<String>> = "filterServerTable";
-        /// `brokerName:queueNum;…` of an order topic.
+        /// For an ordered topic, the fixed number of queues at each broker: `brokerName:queueNum;…`.
         order_topic_conf: Option<String> = "orderTopicConf";
-        /// The queues of the topic, one entry a broker.
+        /// The queues of the topic, with one entry for each broker name.
         queue_datas: Vec<QueueData> = "queueDatas";
     }
 }

@@ -1,14 +1,16 @@
-//! Configuration of consumer groups (`SubscriptionGroupConfig` of RocketMQ 4.9.8): request 200, answer 201, file
-//! `subscriptionGroup.json`.
+//! The settings of consumer groups (`SubscriptionGroupConfig` of RocketMQ 4.9.8), as JSON bodies.
+//!
+//! `body!` declares a struct and the JSON name of each field. `Fastjson` writes the JSON dialect of RocketMQ's Java
+//! library, and `large` raises the body's size limit.
 
 use super::{DataVersion, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// One consumer group at a broker.
+    /// The settings of one consumer group at a broker. The body of `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP`.
     #[derive(Eq)]
     pub struct SubscriptionGroupConfig: Fastjson {
-        /// Broker id the group reads from.
+        /// The id of the replica that the group reads from. 0 is the master.
         broker_id: i64 = "brokerId";
         /// The group may consume as broadcast.
         consume_broadcast_enable: bool = "consumeBroadcastEnable", default true;
@@ -16,13 +18,13 @@ body! {
         consume_enable: bool = "consumeEnable", default true;
         /// The group may begin at the smallest offset.
         consume_from_min_enable: bool = "consumeFromMinEnable", default true;
-        /// The group.
+        /// The group's name.
         group_name: String = "groupName";
-        /// Members are told when the membership changes.
+        /// Whether the broker notifies the group's members when one joins or leaves.
         notify_consumer_ids_changed_enable: bool = "notifyConsumerIdsChangedEnable", default true;
         /// Retries before a message goes to the dead-letter topic.
         retry_max_times: i32 = "retryMaxTimes", default 16;
-        /// Queues of the retry topic.
+        /// The number of queues in the group's retry topic.
         retry_queue_nums: i32 = "retryQueueNums", default 1;
         /// Broker id suggested to a consumer that lags far behind.
         which_broker_when_consume_slowly: i64 = "whichBrokerWhenConsumeSlowly", default 1;
@@ -40,7 +42,8 @@ impl SubscriptionGroupConfig {
 }
 
 body! {
-    /// All consumer groups of a broker.
+    /// All consumer groups of a broker: the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`, and the content of the file
+    /// `subscriptionGroup.json`.
     #[derive(Eq)]
     pub struct SubscriptionGroupWrapper: Fastjson, large {
         /// Version of the table.

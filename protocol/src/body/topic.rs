@@ -1,5 +1,8 @@
-//! Topic configuration (`RegisterBrokerBody` of RocketMQ 4.9.8): the answer to GET_ALL_TOPIC_CONFIG (21) and the file
-//! `topics.json`.
+//! The JSON form of a broker's table of topics, as in RocketMQ 4.9.8. It is sent in the answer to
+//! `GET_ALL_TOPIC_CONFIG` and in broker registrations, and stored in the file `topics.json`.
+//!
+//! In `body!`, the strings after a field are its JSON name and any aliases. `Fastjson` selects the JSON dialect of
+//! Java's fastjson library, and `large` raises the size limit for parsing.
 
 use super::{body, wire_enum};
 use std::collections::BTreeMap;
@@ -26,7 +29,7 @@ impl DataVersion {
 }
 
 wire_enum! {
-    /// How many tags a message of the topic may have. It has no effect.
+    /// How many tags a message of the topic may have. Kept for compatibility; the setting has no effect.
     #[derive(Default)]
     pub enum TopicFilterType {
         /// One tag.
@@ -45,15 +48,15 @@ body! {
         order: bool = "order";
         /// Permission bits: 4 read, 2 write, 1 inherit.
         perm: i32 = "perm", default 6;
-        /// Queues that can be read.
+        /// The number of readable queues.
         read_queue_nums: i32 = "readQueueNums", default 16;
         /// One tag or several.
         topic_filter_type: TopicFilterType = "topicFilterType";
-        /// Topic. The name server uses this name, not the key of the table.
+        /// The topic's name. The name server uses this field, not the topic's key in `topic_config_table`.
         topic_name: String = "topicName";
-        /// Bits: 1 unit topic, 2 has unit subscription.
+        /// Flag bits of RocketMQ's "unit mode": 1 for a unit topic, 2 for a topic with a unit subscription.
         topic_sys_flag: i32 = "topicSysFlag";
-        /// Queues that can be written.
+        /// The number of writable queues.
         write_queue_nums: i32 = "writeQueueNums", default 16;
     }
 }

@@ -1,4 +1,8 @@
-//! Users and their policies (`UserInfo` and `AclInfo` of RocketMQ 5.5).
+//! JSON bodies of the requests that manage and check users and their access policies in ACL 2.0, the access control of
+//! RocketMQ 5.x (`UserInfo` and `AclInfo` of RocketMQ 5.5).
+//!
+//! In `body!`, the string after each field is its JSON name, and `: Fastjson` selects the JSON dialect of Java's
+//! fastjson library.
 
 use super::body;
 
@@ -25,7 +29,7 @@ body! {
     pub struct AclInfo: Fastjson {
         /// The policies.
         policies: Vec<PolicyInfo> = "policies";
-        /// `User:NAME`.
+        /// The user to whom the policies apply, as `User:NAME`.
         subject: String = "subject";
     }
 }

@@ -14,26 +14,27 @@ pub(super) fn compress(body: &[u8]) -> Result<Vec<u8>, lz4_flex::frame::Error> {
     encoder.finish()
 }
 
-pub(super) fn decompress(body: &[u8], limit: usize) -> io::Result<Vec<u8>> {
-    let mut decoder = FrameDecoder::new(Source {
+pub(super) fn decompress(body: &[u8], max_decompressed_len: usize) -> io::Result<Vec<u8>> {
+    let mut decoder = FrameDecoder::new(EofTrackingReader {
         rest: body,
         read_past_end: false,
     });
-    let plain = read_limited(&mut decoder, body.len(), limit)?;
-    // The decoder does not notice if the end mark of a frame is missing.
+    let decompressed = read_limited(&mut decoder, body.len(), max_decompressed_len)?;
+    // The decoder accepts a truncated frame that lacks its end mark. Detect that case by the decoder's attempt to read
+    // past the end of the input.
     if decoder.get_ref().read_past_end {
         return Err(io::Error::other("it ends too early"));
     }
-    Ok(plain)
+    Ok(decompressed)
 }
 
 /// Reads the compressed bytes, and records whether the decoder asked for more than were left.
-struct Source<'a> {
+struct EofTrackingReader<'a> {
     rest: &'a [u8],
     read_past_end: bool,
 }
 
-impl Read for Source<'_> {
+impl Read for EofTrackingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_past_end |= self.rest.len() < buffer.len();
         self.rest.read(buffer)

@@ -6,8 +6,9 @@ use super::initial_capacity;
 
 pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::CompressError> {
     let level = Compression::new(u32::try_from(level.clamp(0, 9)).unwrap_or(5));
+    // `true`: write the zlib header and checksum.
     let mut compressor = Compress::new(level, true);
-    // If data cannot be compressed, it grows by a few bytes for each block.
+    // Start with room for half the input plus some overhead. The loop grows the buffer if that is too small.
     let mut out = Vec::with_capacity(body.len() / 2 + 64);
     loop {
         let rest = body
@@ -20,10 +21,11 @@ pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::Compre
     }
 }
 
-/// Returns at most one byte more than `limit`. Unlike a reader over the stream, it notices if the stream is
-/// incomplete.
+/// Decompresses `body`. Stops after `limit + 1` bytes, so that the caller can detect output that exceeds `limit`. Uses
+/// flate2's low-level API, because its `Read` adapter does not report a truncated stream.
 pub(super) fn inflate(body: &[u8], limit: usize) -> Result<Vec<u8>, &'static str> {
     let max_len = limit.saturating_add(1);
+    // `true`: expect the zlib header and checksum.
     let mut inflater = Decompress::new(true);
     let mut out = Vec::with_capacity(initial_capacity(body.len(), limit));
     loop {

@@ -1,5 +1,8 @@
-//! Headers about access control: codes 50–54 (`RequestCode` of RocketMQ 4.9.8), and the names of ext fields that any
-//! request may have (`AclUtils` of RocketMQ 4.9.8).
+//! Headers of the requests that manage the ACL accounts of RocketMQ 4.9.8, and the names of the *ext fields* (key-value
+//! pairs in a header) that any request may carry.
+//!
+//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
+//! value of a missing field.
 
 use super::header;
 
@@ -7,11 +10,11 @@ pub use crate::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE, UNIQUE_KEY
 
 /// Ext field that C++ clients send and sign.
 pub const ONS_CHANNEL: &str = "OnsChannel";
-/// Ext field of clients in stream mode.
+/// Ext field with the request type, sent by clients that set RocketMQ's `enableStreamRequestType`.
 pub const REQUEST_TYPE: &str = "ReqT";
-/// Ext field that Java 5.x adds after signing.
+/// Ext field with the client's zone. Java 5.x clients add it after signing the request.
 pub const ZONE_NAME: &str = "__ZONE_NAME";
-/// Ext field that Java 5.x adds after signing.
+/// Ext field that turns on routing by zone. Java 5.x clients add it after signing the request.
 pub const ZONE_MODE: &str = "__ZONE_MODE";
 /// Ext field: namespace of all topics and groups of a request (5.x).
 pub const NAMESPACE: &str = "ns";
@@ -21,17 +24,17 @@ pub const NAMESPACED: &str = "nsd";
 header! {
     /// Request `UPDATE_AND_CREATE_ACL_CONFIG` (50).
     pub struct CreateAccessConfigRequest<'a> {
-        /// Account.
+        /// The account's name.
         access_key: &'a str = b"accessKey",
-        /// Its secret.
+        /// The secret with which the account signs requests.
         secret_key: Option<&'a str> = b"secretKey",
-        /// Addresses that need no signature.
+        /// Client addresses whose requests need no signature.
         white_remote_address: Option<&'a str> = b"whiteRemoteAddress",
-        /// Administrator.
+        /// Whether the account is an administrator.
         admin: bool = b"admin" or false,
-        /// `DENY`, `PUB`, `SUB` or `PUB|SUB`.
+        /// The permission for topics not in `topic_perms`: `DENY`, `PUB`, `SUB` or `PUB|SUB`.
         default_topic_perm: Option<&'a str> = b"defaultTopicPerm",
-        /// As for topics.
+        /// The permission for groups not in `group_perms`, with the same values.
         default_group_perm: Option<&'a str> = b"defaultGroupPerm",
         /// `topic=PERM` items joined by `,`.
         topic_perms: Option<&'a str> = b"topicPerms",
@@ -41,19 +44,19 @@ header! {
 
     /// Request `DELETE_ACL_CONFIG` (51).
     pub struct DeleteAccessConfigRequest<'a> {
-        /// Account.
+        /// The name of the account to delete.
         access_key: &'a str = b"accessKey",
     }
 
     /// Answer to `GET_BROKER_CLUSTER_ACL_INFO` (52).
     pub struct GetBrokerAclConfigResponse<'a> {
-        /// A DataVersion as JSON.
+        /// The version of the broker's ACL: a `DataVersion` (change counter and timestamp) as JSON.
         version: &'a str = b"version",
         /// JSON object: file path → DataVersion (4.9.3+).
         all_acl_file_version: Option<&'a str> = b"allAclFileVersion",
         /// Broker name.
         broker_name: &'a str = b"brokerName",
-        /// Its address.
+        /// The broker's address.
         broker_addr: &'a str = b"brokerAddr",
         /// Cluster.
         cluster_name: &'a str = b"clusterName",
@@ -61,9 +64,9 @@ header! {
 
     /// Request `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG` (53).
     pub struct UpdateGlobalWhiteAddrsConfigRequest<'a> {
-        /// Addresses joined by `,`.
+        /// Client addresses that are exempt from access control, joined by `,`.
         global_white_addrs: &'a str = b"globalWhiteAddrs",
-        /// The rules file meant (4.9.4+).
+        /// The path of the ACL file to change (RocketMQ 4.9.4 and later).
         acl_file_full_path: Option<&'a str> = b"aclFileFullPath",
     }
 }

@@ -1,4 +1,7 @@
-//! Headers of the requests with which a backup tool copies a broker's commit log. Only mini-MQ has them.
+//! Headers of the requests with which a backup tool copies a broker's commit log. `BEGIN_BACKUP` returns the log's
+//! offset range, and `READ_LOG` reads it piece by piece. Only mini-MQ has these requests.
+//!
+//! `header!` declares a struct with the wire name of each field.
 
 use super::header;
 
@@ -6,7 +9,7 @@ use super::header;
 pub const LONGEST_LOG_READ: i64 = 8 << 20;
 
 header! {
-    /// The answer to `BEGIN_BACKUP` (31041). Its body is the store's queue list, packed with zlib.
+    /// The answer to `BEGIN_BACKUP`. Its body is the list of the store's queues, compressed with zlib.
     pub struct BeginBackupResponse<'a> {
         /// The name that master and slaves share.
         broker_name: &'a str = b"brokerName",
@@ -20,11 +23,11 @@ header! {
         time: i64 = b"time",
     }
 
-    /// Request `READ_LOG` (31042). The range must lie within one log file. The answer's body has the bytes.
+    /// Request `READ_LOG`. The range must lie within one log file. The answer's body has the bytes.
     pub struct ReadLogRequest {
-        /// Offset in the log.
+        /// The commit log offset of the first byte to read.
         offset: i64 = b"offset",
-        /// Up to [`LONGEST_LOG_READ`].
+        /// The number of bytes to read, at most [`LONGEST_LOG_READ`].
         length: i64 = b"length",
     }
 }

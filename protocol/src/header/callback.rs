@@ -1,10 +1,14 @@
-//! Headers of requests from a broker to clients: codes 39, 40, 326. Codes 220, 221, 307 and 309 have the same headers
-//! as the administrative requests that cause them (`RequestCode` of RocketMQ 4.9.8).
+//! Headers of the requests that a broker sends to clients, as in RocketMQ 4.9.8. Admin requests that a broker forwards
+//! to clients, such as an offset reset, keep their headers and are not listed here.
+//!
+//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
+//! value of a missing field.
 
 use super::header;
 
 header! {
-    /// Request `CHECK_TRANSACTION_STATE` (39); the body is the half message.
+    /// Request `CHECK_TRANSACTION_STATE` (39): asks a producer for the outcome of a transaction. The body is the half
+    /// message, the transaction's uncommitted message.
     pub struct CheckTransactionStateRequest<'a> {
         /// Queue offset of the half message.
         tran_state_table_offset: i64 = b"tranStateTableOffset",
@@ -14,47 +18,48 @@ header! {
         msg_id: Option<&'a str> = b"msgId",
         /// The same value as `msg_id`.
         transaction_id: Option<&'a str> = b"transactionId",
-        /// Offset id.
+        /// The id assigned by the broker, which encodes its address and the commit-log offset.
         offset_msg_id: Option<&'a str> = b"offsetMsgId",
         /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Request `NOTIFY_CONSUMER_IDS_CHANGED` (40).
+    /// Request `NOTIFY_CONSUMER_IDS_CHANGED` (40): the group's members have changed, so the consumer should rebalance.
     pub struct NotifyConsumerIdsChangedRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Request `PUSH_REPLY_MESSAGE_TO_CLIENT` (326); the body is the reply.
+    /// Request `PUSH_REPLY_MESSAGE_TO_CLIENT` (326): delivers the reply in request-reply messaging. The body is the
+    /// reply.
     pub struct ReplyMessageRequest<'a> {
         /// Producer group of the replying side.
         producer_group: &'a str = b"producerGroup",
         /// Reply topic.
         topic: &'a str = b"topic",
-        /// As in the reply sent.
+        /// The template for auto-created topics, copied from the request that sent the reply.
         default_topic: &'a str = b"defaultTopic",
-        /// As in the reply sent.
+        /// The queue count for auto-created topics, copied from the request that sent the reply.
         default_topic_queue_nums: i32 = b"defaultTopicQueueNums",
         /// Queue.
         queue_id: i32 = b"queueId",
         /// The message's system flags.
         sys_flag: i32 = b"sysFlag",
-        /// The replying side's clock, ms.
+        /// When the reply was created, in ms since 1970 by its sender's clock.
         born_timestamp: i64 = b"bornTimestamp",
         /// The application's flag.
         flag: i32 = b"flag",
-        /// Properties text.
+        /// The message's properties, encoded as one string.
         properties: Option<&'a str> = b"properties",
         /// Times consumed before.
         reconsume_times: Option<i32> = b"reconsumeTimes",
-        /// Unit mode.
+        /// RocketMQ's client setting `unitMode`.
         unit_mode: bool = b"unitMode" or false,
         /// Who replied, `ip:port`.
         born_host: &'a str = b"bornHost",
         /// The broker, `ip:port`.
         store_host: &'a str = b"storeHost",
-        /// The broker's clock, ms.
+        /// When the broker handled the reply, in ms since 1970.
         store_timestamp: i64 = b"storeTimestamp",
     }
 }

@@ -1,5 +1,9 @@
 //! Headers of requests to a broker about group membership and transactions (`RequestCode` of RocketMQ 4.9.8). A half
-//! message is a transactional message that is not committed yet.
+//! message is a transactional message that is not committed yet. In a *transaction check*, the broker asks a producer
+//! whether to commit one.
+//!
+//! In `header!`, `= b"name"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
+//! request codes.
 
 use super::header;
 
@@ -20,7 +24,8 @@ header! {
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Request `END_TRANSACTION` (37); the command's remark is the reason.
+    /// Request `END_TRANSACTION` (37): commits or rolls back a half message. The frame's free-text `remark` may give a
+    /// reason.
     pub struct EndTransactionRequest<'a> {
         /// Producer group.
         producer_group: &'a str = b"producerGroup",
@@ -30,7 +35,7 @@ header! {
         commit_log_offset: i64 = b"commitLogOffset",
         /// [`TRANSACTION_UNKNOWN`], [`TRANSACTION_COMMIT`] or [`TRANSACTION_ROLLBACK`].
         commit_or_rollback: i32 = b"commitOrRollback",
-        /// Whether it answers a check (code 39).
+        /// Whether the producer sends this request in reply to a transaction check.
         from_transaction_check: bool = b"fromTransactionCheck" or false,
         /// Unique id the client gave the message.
         msg_id: &'a str = b"msgId",
@@ -40,9 +45,10 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Request `RESUME_CHECK_HALF_MESSAGE` (323).
+    /// Request `RESUME_CHECK_HALF_MESSAGE` (323): restarts the transaction checks of a half message that the broker has
+    /// stopped checking and moved to `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub struct ResumeCheckHalfMessageRequest<'a> {
-        /// Offset message id of a half message that the broker has given up (topic `TRANS_CHECK_MAX_TIME_TOPIC`).
+        /// The message's broker-assigned id, which encodes its commit log offset.
         msg_id: Option<&'a str> = b"msgId",
     }
 }
@@ -54,7 +60,7 @@ pub const TRANSACTION_COMMIT: i32 = 8;
 /// `commitOrRollback`: discard the message.
 pub const TRANSACTION_ROLLBACK: i32 = 12;
 
-/// An ext field of mini-MQ in a request for queue locks: the client also takes over locks whose holders have left the
-/// group. A broker that supports the field echoes it in its answer.
+/// A header field that mini-MQ adds to an ordered consumer's request to lock queues. It asks to also take over the
+/// locks of clients that have left the group. A broker that supports the field echoes it in its answer.
 #[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";

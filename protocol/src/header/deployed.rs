@@ -1,12 +1,17 @@
 //! Headers of mini-MQ's requests about deployed filters: WebAssembly modules that brokers store by name and version,
-//! and that filter servers run. An *attachment* applies a filter to one consumer group and topic.
+//! and that filter servers run. An *attachment* applies a filter to one consumer group and topic. To *judge* messages
+//! is to run a filter on them.
+//!
+//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
+//! request codes.
 
 use super::header;
 
 /// A filter server sets this field in its registration if it can run deployed filters (`LOAD_FILTER`,
 /// `JUDGE_MESSAGES`).
 pub const JUDGES: &str = "judges";
-/// The field that names the consumer's group when a filter server pulls under its own group name.
+/// A filter server may pull on behalf of a consumer group while using its own group name. This field of the pull
+/// request then names the consumer group.
 pub const FOR_GROUP: &str = "forGroup";
 
 header! {
@@ -27,7 +32,7 @@ header! {
         topic: &'a str = b"topic",
     }
 
-    /// Request `LOAD_FILTER` (31011). The body is the module.
+    /// Request `LOAD_FILTER` (31011), which loads a filter into a filter server. The body is the module.
     pub struct LoadFilterRequest<'a> {
         /// The attachment, in JSON. Without one the module is only checked.
         attachment: Option<&'a str> = b"attachment",
@@ -45,7 +50,7 @@ header! {
         /// One character for each evaluated record, in order: `1` to keep it, `0` to drop it. Any further records were
         /// not evaluated.
         verdicts: &'a str = b"verdicts" or "",
-        /// Why the filter has failed on the next record.
+        /// If the filter failed, the reason. It concerns the first record that has no verdict.
         failure: Option<&'a str> = b"failure",
     }
 }

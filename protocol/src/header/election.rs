@@ -1,4 +1,8 @@
-//! Headers of the requests that promote a slave to master and make the old master hand over. Only mini-MQ has them.
+//! Headers of the requests that promote a slave to master and make the old master hand over its role. Only mini-MQ has
+//! them.
+//!
+//! `header!` declares a struct with the wire name of each field; `or` gives the value of an absent field. Numbers in
+//! parentheses are request codes.
 
 use super::header;
 
@@ -30,7 +34,7 @@ header! {
         /// - `follow`: become a slave, because another broker is already master.
         /// - `elected`: like `follow`, after an election by the name servers.
         step: &'a str = b"step",
-        /// Name of both brokers.
+        /// The broker name that the old and the new master share.
         broker_name: &'a str = b"brokerName",
         /// The `brokerId` that the old master gets as a slave.
         broker_id: i64 = b"brokerId",
@@ -38,13 +42,14 @@ header! {
         master_addr: &'a str = b"masterAddr",
         /// The address from which slaves replicate the new master's log.
         ha_server_addr: &'a str = b"haServerAddr",
-        /// Time of the election, ms since 1970; the latest election wins. In the step `elected`, this is the epoch.
+        /// Orders competing promotions: the highest value wins. It is the time of the promotion in ms since 1970,
+        /// except in the step `elected`, where it is the epoch (election number) that the name servers assigned.
         elected: i64 = b"elected",
     }
 
     /// Answer to `HAND_OVER` (31024).
     pub struct HandOverResponse {
-        /// Where the log ends.
+        /// The end offset of the old master's commit log.
         log_end: i64 = b"logEnd",
     }
 }

@@ -1,5 +1,7 @@
 //! Header fields with which mini-MQ guards against deleting messages too early, through a wrong clock or a shortened
 //! retention time.
+//!
+//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default.
 
 use super::header;
 
@@ -8,8 +10,9 @@ use super::header;
 pub const NAME_SERVER_TIME: &str = "nameServerTime";
 
 header! {
-    /// Request `PREVIEW_EXPIRY` (31080): asks which messages would expire after a change. Without a topic, the body has
-    /// broker settings as in `UPDATE_BROKER_CONFIG`.
+    /// Request `PREVIEW_EXPIRY` (code 31080): asks how many messages would expire after a change of retention, without
+    /// making the change. The change is either to the `attributes` of `topic` or, if `topic` is absent, to the broker
+    /// settings in the request body (formatted as for `UPDATE_BROKER_CONFIG`).
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryRequest<'a> {

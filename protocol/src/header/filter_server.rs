@@ -1,9 +1,14 @@
-//! Headers for filter servers, which run consumers' message filters next to a broker (`RequestCode` of RocketMQ 4.9.8).
-//! Pulls from a filter server use [`super::PullMessageRequest`].
+//! Request and answer headers for filter servers, which run consumers' message filters next to a broker. A consumer
+//! uploads its filter, and then pulls from the filter server with an ordinary [`super::PullMessageRequest`].
+//!
+//! `header!` declares each struct with the wire names of its fields. Numbers in parentheses are request codes of
+//! RocketMQ 4.9.8.
 
 use super::header;
 
-/// An ext field of mini-MQ in a pull from a filter server: only a filter that was uploaded on the same connection may serve it.
+/// A header field that mini-MQ adds to pull requests. If it is "true", the filter server must use the filter that was
+/// uploaded on the same connection. Broadcast consumers set it, because members of one group may have different
+/// filters.
 #[doc(hidden)]
 pub const OWN_FILTER: &str = "ownFilter";
 
@@ -18,11 +23,12 @@ header! {
     pub struct RegisterFilterServerResponse<'a> {
         /// The broker's name.
         broker_name: &'a str = b"brokerName",
-        /// Its id; 0: master.
+        /// The broker's id. 0 is the master.
         broker_id: i64 = b"brokerId",
     }
 
-    /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302); the body is the filter.
+    /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302), with which a consumer uploads a filter. The body is the filter's
+    /// code.
     pub struct RegisterMessageFilterClassRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -30,7 +36,7 @@ header! {
         topic: &'a str = b"topic",
         /// Name of the filter.
         class_name: &'a str = b"className",
-        /// CRC-32 of the body, top bit cleared; 0: not given.
+        /// The CRC-32 of the body with the top bit cleared, or 0 if the sender gives no checksum.
         class_crc: i32 = b"classCRC",
     }
 }

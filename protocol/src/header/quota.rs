@@ -1,27 +1,29 @@
-//! Header fields and frame flags for rate quotas on topics, groups and accounts. Only mini-MQ has them.
+//! Header fields and frame flags for rate quotas on topics, groups and accounts, an extension of mini-MQ. An *ext
+//! field* is a key-value pair in a frame's header.
 
 use super::header;
 
 /// The ext field that tells a producer how long to wait after a quota has refused its send.
 pub const RETRY_AFTER_MS: &str = "retryAfterMs";
-/// The ext field that names the client's account when a filter server or a former master makes a request on its behalf.
-/// That account's quotas apply.
+/// The ext field that names the client's account when a server (a filter server, or a broker that is no longer master)
+/// makes a request on the client's behalf. That account's quotas then apply.
 pub const FOR_ACCOUNT: &str = "forAccount";
 
-/// A frame flag that keeps pipelined sends in order. The broker refuses a send with this flag if a quota has refused an
-/// earlier send of the same connection, producer group and queue since the last [`FLAG_RESUMES`]. RocketMQ ignores both
-/// flags.
+/// A frame flag that keeps pipelined sends in order. If a quota refuses one send, the later sends already in flight
+/// could be stored before its retry. So the broker then also refuses each send with this flag from the same connection
+/// and producer group to the same queue, until a send has [`FLAG_RESUMES`]. RocketMQ ignores both flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
-/// A frame flag on a send: the producer has seen all quota refusals, and resumes with its oldest send.
+/// A frame flag on the first retry after a quota refusal: the producer has received all refusals, and resends from its
+/// oldest refused message.
 pub const FLAG_RESUMES: i32 = 1 << 9;
 
 header! {
-    /// Request `UPDATE_ACCOUNT_QUOTA` (31085).
+    /// The header of `UPDATE_ACCOUNT_QUOTA` (request code 31085), which changes an account's quotas.
     #[non_exhaustive]
     pub struct UpdateAccountQuotaRequest<'a> {
-        /// An account of `plain_acl.yml`, or a user.
+        /// The account's name: either from the ACL file `plain_acl.yml`, or of a user created through the admin API.
         account: &'a str = b"account",
-        /// `+key=value` or `-key`, separated by commas.
+        /// Comma-separated changes: `+key=value` sets a quota, and `-key` removes it.
         attributes: &'a str = b"attributes",
     }
 }

@@ -1,5 +1,8 @@
-//! Headers of mini-MQ's admin requests that list, replay or discard dead letters, and that move a group past a message
-//! that blocks its queue. A dead letter is *handled* once it has been replayed or discarded.
+//! Headers of mini-MQ's admin requests that list, replay or discard dead letters, and that move a consumer group past a
+//! message that blocks its queue. A dead letter is *handled* once it has been replayed or discarded.
+//!
+//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
+//! request codes.
 
 use std::ops::Range;
 
@@ -59,12 +62,12 @@ pub fn ranges_text(ranges: &[Range<i64>]) -> String {
 /// Reads what [`ranges_text`] writes. `None` unless the ranges ascend from 0 or above and none is empty.
 pub fn ranges_of(text: &str) -> Option<Vec<Range<i64>>> {
     let mut min_start = 0;
-    let range = |text: &str| {
+    let parse_range = |text: &str| {
         let (start, end) = text.split_once("..")?;
         let range: Range<i64> = start.parse().ok()?..end.parse().ok()?;
         let is_valid = min_start <= range.start && !range.is_empty();
         min_start = range.end;
         is_valid.then_some(range)
     };
-    text.split_terminator(',').map(range).collect()
+    text.split_terminator(',').map(parse_range).collect()
 }

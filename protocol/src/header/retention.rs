@@ -1,5 +1,8 @@
 //! Headers of mini-MQ's admin requests that purge a topic or manage the archive, the bucket or folder to which a broker
 //! copies messages for long retention.
+//!
+//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
+//! value of a missing field.
 
 use super::header;
 
@@ -9,7 +12,7 @@ header! {
     pub struct PurgeTopicRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
-        /// Only the messages that were stored before this time, ms.
+        /// If set, purges only the messages stored before this time, in ms since 1970.
         before: Option<i64> = b"before",
     }
 
@@ -23,14 +26,14 @@ header! {
     /// Request `GET_ARCHIVE_STATUS` (31071).
     #[non_exhaustive]
     pub struct GetArchiveStatusRequest<'a> {
-        /// Only this topic. It is reported even if it has no retention time of its own.
+        /// If set, reports only this topic, even if it has no topic-level retention time.
         topic: Option<&'a str> = b"topic",
     }
 
     /// Request `VERIFY_ARCHIVE` (31072).
     #[non_exhaustive]
     pub struct VerifyArchiveRequest<'a> {
-        /// Only this topic.
+        /// If set, verifies only this topic.
         topic: Option<&'a str> = b"topic",
         /// The pagination cursor: the field `next` of the previous answer.
         after: Option<&'a str> = b"after",
@@ -43,7 +46,7 @@ header! {
         remove: bool = b"remove" or false,
     }
 
-    /// Request `RECOVER_EXPIRED_MESSAGES` (31075).
+    /// Request `RECOVER_EXPIRED_MESSAGES` (31075): makes expired messages that the archive still holds readable again.
     #[non_exhaustive]
     pub struct RecoverExpiredRequest<'a> {
         /// Topic.

@@ -1,15 +1,18 @@
 //! The header fields (ext fields) that a proxy adds when it calls a broker on behalf of a gRPC SDK client of RocketMQ
-//! 5.x.
+//! 5.x. Also the headers of `DESCRIBE_FOR_SDK`, with which a proxy fetches topic and group settings for such a client.
+//!
+//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
+//! value of a missing field.
 
 use std::net::SocketAddr;
 
 use super::header;
 use crate::Command;
 
-/// The ext field that marks the request of a proxy.
+/// The ext field with the SDK client's `ip:port`. Its presence marks a request as proxied.
 pub const SDK_PEER: &str = "sdkPeer";
-/// Turns a heartbeat into a long poll on permissions, which registers no client. The broker holds the request for the
-/// given number of ms, and refuses it as soon as a permission that it needs is revoked.
+/// A heartbeat with this ext field registers no client, but is a long poll for lost permissions. The broker holds the
+/// request for the given number of ms, and refuses it as soon as a permission that the heartbeat needs is revoked.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
 /// its group is missing.
@@ -26,12 +29,12 @@ pub const LARGEST_BODY: &str = "maxMessageSize";
 /// client makes calls through any proxy.
 #[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
-/// `CHANGE_MESSAGE_INVISIBLETIME` with this ext field changes no timeout. It confirms that the client has received the
-/// answer that began with this message.
+/// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no timeout. Instead it confirms that a batch of
+/// received messages has reached the client. The request names the first message of the batch.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
-/// Marks the heartbeat of a client that has no Telemetry stream at this proxy, so the broker cannot send requests to
-/// that client.
+/// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for server-to-client commands) at this
+/// proxy, so the broker cannot send requests to that client.
 #[doc(hidden)]
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
@@ -56,15 +59,15 @@ header! {
 
     /// Request `DESCRIBE_FOR_SDK` (31040). Without a topic and a group it only checks the account.
     pub struct DescribeForSdkRequest<'a> {
-        /// A topic.
+        /// The topic to describe.
         topic: Option<&'a str> = b"topic",
         /// Whether to create that topic if the broker's settings allow it.
         creates: bool = b"create" or false,
-        /// A consumer group.
+        /// The consumer group to describe.
         consumer_group: Option<&'a str> = b"consumerGroup",
-        /// `TAG` or `SQL92`.
+        /// The type of the filter expression: `TAG` or `SQL92`.
         exp_type: Option<&'a str> = b"expType",
-        /// A filter to check.
+        /// A filter expression to validate.
         exp: Option<&'a str> = b"exp",
     }
 
@@ -72,7 +75,8 @@ header! {
     pub struct DescribeForSdkResponse<'a> {
         /// The topic's attribute `message.type`.
         message_type: Option<&'a str> = b"messageType",
-        /// Whether the group keeps the order of message groups.
+        /// Whether the consumer group is FIFO: messages with the same ordering key ("message group") are delivered in
+        /// order.
         in_order: bool = b"order" or false,
         /// The maximum number of delivery attempts for a message.
         attempts: i32 = b"attempts" or 1,

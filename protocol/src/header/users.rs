@@ -1,13 +1,17 @@
-//! Headers about users and policies: codes 3001 to 3010 (`RequestCode` of RocketMQ 5.5), and our own 31050 and 31051.
+//! Headers of the requests that manage users and their ACL policies. A *subject* is the user to whom a policy applies.
+//!
+//! Numbers in parentheses are request codes: 3001 to 3010 are those of RocketMQ 5.5, and the others are mini-MQ
+//! extensions. In `header!`, `b"..."` is a field's name on the wire.
 
 use super::header;
 
-/// The value of [`ListUsersRequest::reveal`]. A signature covers the values of fields but not their names, so with a
-/// common value such as `true`, the signature of another request could be replayed.
+/// The value of [`ListUsersRequest::reveal`] that asks for passwords. It is deliberately unusual. A request's signature
+/// covers the values of its fields but not their names. If the value were `true`, an eavesdropper could reuse the
+/// signature of another request with that value to read the passwords.
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {
-    /// Requests `AUTH_CREATE_USER` (3001) to `AUTH_GET_USER` (3004).
+    /// The requests that create, update, delete or get a user (3001 to 3004).
     #[non_exhaustive]
     pub struct UserRequest<'a> {
         /// The user. It overrides the name in the body.
@@ -19,11 +23,12 @@ header! {
     pub struct ListUsersRequest<'a> {
         /// Lists only users whose name contains this text.
         filter: Option<&'a str> = b"filter",
-        /// mini-MQ only: [`REVEAL_PASSWORDS`] includes the passwords, so that a Super user can copy users.
+        /// mini-MQ only: if set to [`REVEAL_PASSWORDS`], the answer includes passwords, so that a superuser can copy
+        /// users.
         reveal: Option<&'a str> = b"reveal",
     }
 
-    /// Requests `AUTH_CREATE_ACL` (3006) to `AUTH_GET_ACL` (3009).
+    /// The requests that create, update, delete or get a subject's ACL (3006 to 3009).
     #[non_exhaustive]
     pub struct AclRequest<'a> {
         /// `User:NAME`. A subject in the body overrides it.
@@ -43,12 +48,12 @@ header! {
         resource_filter: Option<&'a str> = b"resourceFilter",
     }
 
-    /// Request `CHECK_ACCESS` (31050).
+    /// Request `CHECK_ACCESS` (31050): asks whether a user may perform an action on a resource.
     #[non_exhaustive]
     pub struct CheckAccessRequest<'a> {
-        /// A user, or an account of `plain_acl.yml`.
+        /// A user, or an account in `plain_acl.yml`, the ACL file of RocketMQ 4.x.
         username: &'a str = b"username",
-        /// One action.
+        /// The action to check, such as `Pub` or `Sub`.
         action: &'a str = b"action",
         /// One topic, group or cluster, as in `Topic:Orders`.
         resource: &'a str = b"resource",
@@ -62,7 +67,7 @@ header! {
     pub struct ForwardUserChangeRequest<'a> {
         /// The IP address from which the slave has got the request.
         client_addr: &'a str = b"clientAddr",
-        /// The account that the client has named.
+        /// The account name in the client's request.
         client: Option<&'a str> = b"client",
         /// The name of the client's request code.
         change: Option<&'a str> = b"change",

@@ -1,6 +1,8 @@
-//! Tells apart brokers that have equal names and advertise the same address, as two containers on one machine do. A broker registers its
-//! fingerprint, and the name servers give it to clients, which compare it with that of the broker that they reach.
-//! This guards against mistakes, not against attacks.
+//! Header fields for broker *fingerprints*: identifiers that distinguish brokers with the same name and advertised
+//! address, such as two containers on one machine.
+//!
+//! A broker registers its fingerprint with the name servers, which pass it on to clients. A client compares it with the
+//! fingerprint of the broker that it actually reaches. This guards against mistakes, not against attacks.
 
 use crate::Command;
 

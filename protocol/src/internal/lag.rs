@@ -1,12 +1,15 @@
 //! The JSON request and answer with which tools ask a broker for the lag of its consumer groups, as a message count and
 //! as a time.
+//!
+//! In `body!`, the string after a field is its JSON name. `Standard` selects standard JSON rather than Java's fastjson
+//! dialect, and `large` raises the size limit for parsing.
 
 use std::collections::BTreeMap;
 
 use crate::body::body;
 
 body! {
-    /// Body of GET_GROUP_LAGS (31140).
+    /// Body of the request `GET_GROUP_LAGS` (code 31140). Each field that is set narrows the report.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct LagQuery: Standard {
@@ -39,11 +42,11 @@ body! {
         /// The rates at which messages arrive and are consumed. `None` until the broker has observed the group for some
         /// seconds.
         flow: Option<Flow> = "flow";
-        /// Whether a deployed filter may yet drop some of the messages.
+        /// Whether the group has a filter that runs on a filter server, and may yet drop some of the counted messages.
         has_deployed_filter: bool = "hasDeployedFilter";
         /// Whether the group is offline, and its last members no longer subscribed to this topic.
         is_unsubscribed: bool = "isUnsubscribed";
-        /// Messages that are not consumed, including those in flight.
+        /// The number of unconsumed messages, including those delivered but not yet acknowledged.
         messages: i64 = "messages";
         /// The number of queues.
         queues: i32 = "queues";

@@ -1,6 +1,9 @@
 //! Health data for automatic failover. Each member of a broker set (a master and its slaves) reports the state of its
 //! disk and replication links in its heartbeat. The name servers, which elect the master, answer with the members that
 //! they consider unhealthy.
+//!
+//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
+//! Fastjson dialect.
 
 use std::time::Duration;
 
@@ -12,11 +15,11 @@ pub const HEALTH_FIELD: &str = "vitals";
 /// no conflicting answers.
 pub const UNHEALTHY_MEMBERS_FIELD: &str = "verdict";
 
-/// A disk hangs when a write or a sync has waited longer than this, ms.
+/// A disk counts as hung when a write or an fsync has waited longer than this.
 pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
-    /// The durations of the commit log's fsyncs, over the last seconds in which there were any.
+    /// The durations of the commit log's most recent fsyncs. Covers a few seconds, not counting idle ones.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
@@ -38,22 +41,24 @@ impl SyncTimes {
 }
 
 body! {
-    /// A member's measurements of its health. The default is a healthy member, and is used for earlier releases, which
-    /// report nothing.
+    /// A member's measurements of its health. The default value means healthy, and is assumed for brokers of earlier
+    /// releases, which send no sample.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct HealthSample: Standard {
-        /// Whether the member is a master that needs a slave, but holds no lease from any slave.
+        /// Whether the member is a master that is cut off from its slaves: it needs one, but none currently grants it a
+        /// lease (a time-limited permission to act as master).
         is_isolated: bool = "isolated";
         /// How long the oldest unfinished write or sync has waited for the disk, ms.
         stall_ms: i64 = "stallMillis";
-        /// `None` if the member has had too few syncs, or if sends do not wait for them.
+        /// `None` if there were too few fsyncs to measure, or if the broker acknowledges sends without waiting for
+        /// fsync.
         sync_times: Option<SyncTimes> = "syncTimes";
     }
 }
 
 impl HealthSample {
-    /// Creates a report from the measurements.
+    /// Creates a sample from the measurements.
     pub fn new(is_isolated: bool, stall_ms: i64, sync_times: Option<SyncTimes>) -> Self {
         Self {
             is_isolated,

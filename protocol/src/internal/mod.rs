@@ -1,5 +1,9 @@
-//! Protocol extensions that only mini-MQ's crates use. This module has no stability guarantee. The `_FIELD` constants
-//! are names of ext fields, the key-value pairs in the header of a request or an answer.
+//! Protocol extensions that only mini-MQ's crates use, with no stability guarantee. Each submodule has the wire types
+//! or shared rules of one feature.
+//!
+//! This file has the remaining constants. Those ending in `_FIELD` name ext fields, the key-value pairs in the header
+//! of a request or an answer. A *broker set* is a master and its slaves; with automatic failover, the name servers
+//! elect its master.
 
 pub mod attributes;
 pub mod catalog;
@@ -19,29 +23,32 @@ pub mod sql;
 pub mod usage;
 pub mod verdicts;
 
-/// Marks a `DESCRIBE_FOR_SDK` request as a proxy's liveness probe. Even a refusal shows that the broker is alive.
+/// Marks a `DESCRIBE_FOR_SDK` request that a proxy sends only to test whether the broker is alive. Any answer, even an
+/// error, counts as alive.
 pub const PROBE_FIELD: &str = "probe";
 
-/// Marks a `READ_LOG` request by which a backup reports that the record at this offset is corrupt. The broker then
-/// checks the record.
+/// In a `READ_LOG` request, with which the backup tool reads the commit log: reports that the record at the requested
+/// offset is corrupt. The broker then checks that record.
 pub const CORRUPT_FIELD: &str = "damaged";
 
-/// Marks a `READ_LOG` by which a backup says that its run has succeeded. The broker's metrics then show the time.
+/// In a `READ_LOG` request: reports that a backup has succeeded. The broker exports the time of this report as a
+/// metric.
 pub const BACKED_UP_FIELD: &str = "backedUp";
 
-/// In a receive that lets a new group begin at the end: where the queues ended when the consumer started. The offsets are in the
-/// order of the queue ids, with commas between them.
+/// In a receive (POP) request: the end offset of each queue at the time when the consumer started, comma-separated in
+/// the order of the queue ids. A new group that consumes only new messages starts at these offsets.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
-/// The prefix of the entries that count the messages which a group has lost, in a broker's runtime stats and in the
-/// answer to `GET_CONSUME_STATS`. `TOPIC@GROUP` follows.
+/// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
+/// consumed them. They appear in a broker's runtime stats and in the answer to `GET_CONSUME_STATS`.
 pub const LOST_MESSAGES: &str = "lostMessages.";
 
-/// In `GET_CONSUME_STATS`: omits the topics to which the last members of an offline group no longer subscribed.
+/// In `GET_CONSUME_STATS` for an offline group: asks to omit the topics in which the group still has offsets, but to
+/// which its most recent members did not subscribe.
 pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
 
-/// In a request for the members of a group: names a topic whose subscriptions the broker is to compare. The answer then lists no
-/// members, and has [`MISMATCH_FIELD`] if they differ.
+/// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,
+/// instead of listing the members. The answer has [`MISMATCH_FIELD`] if the subscriptions differ.
 pub const COMPARE_FIELD: &str = "compareTopic";
 
 /// The answer field that holds a [`Mismatch`].
@@ -57,13 +64,13 @@ crate::body::wire_enum! {
     }
 }
 
-/// In a broker's heartbeat to the electing name servers: its heartbeat timeout in ms. As master, the broker may be
-/// replaced after that time without a heartbeat, or soon after its connection has closed.
+/// In a broker's failover heartbeat to the name servers: its heartbeat timeout in ms. A master may be replaced after
+/// that time without a heartbeat, or soon after its connection has closed.
 pub const HEARTBEAT_TIMEOUT_FIELD: &str = "allowedSilence";
 
-/// In a broker's heartbeat to the electing name servers: the number of name servers to which it sends heartbeats.
+/// In a broker's failover heartbeat: the number of name servers to which the broker sends heartbeats.
 pub const NAME_SERVER_COUNT_FIELD: &str = "nameServerCount";
 
-/// In a broker's registration: the address that routes give for the master of its broker set, whichever member is
-/// master.
+/// In a broker's registration: a fixed address for the master of its broker set. Topic routes give clients this
+/// address, whichever member is currently master.
 pub const MASTER_ADDRESS_FIELD: &str = "masterAddress";

@@ -1,9 +1,9 @@
-//! The error policy of a filter that is attached to a consumer group.
+//! The error policy of a server-side message filter, which selects the messages that a consumer group receives.
 
 /// What becomes of a message on which a filter fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// The message blocks its queue.
+    /// The group's consumption of the queue stops at this message.
     Fail,
     /// The message is delivered.
     Pass,

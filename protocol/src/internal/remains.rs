@@ -1,5 +1,8 @@
 //! The JSON request and answer of COUNT_REMAINS. Before a broker set (a master and its slaves) or some of its queues
 //! are removed, a tool counts the *remains*: the messages there that are still needed, and would be lost.
+//!
+//! In `body!`, `: Standard` selects standard JSON output, `large` raises the size limit, and `= "name"` is a field's
+//! JSON key.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ body! {
         first_queues: Option<BTreeMap<String, i32>> = "firstQueues";
         /// Counts only the groups' lag and in-flight messages, which is cheap.
         only_lag: bool = "onlyLag";
-        /// Also counts the queues that their topics no longer have.
+        /// Also counts queues that were removed from their topic's configuration but are still stored.
         with_removed_queues: bool = "withRemovedQueues";
     }
 }
@@ -38,7 +41,7 @@ wire_enum! {
         Transactions = "transactions",
         /// An unhandled dead letter, or a transaction that the broker has abandoned.
         DeadLetters = "dead-letters",
-        /// The message's topic is archived, and its retention time has not expired.
+        /// The message's topic is kept in the archive (tiered storage), and its retention time has not expired.
         Archived = "archived",
     }
 }
@@ -48,7 +51,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct RemainingMessages: Standard {
-        /// The number of messages, which is above 0 unless it is unknown.
+        /// The number of messages. Positive unless `is_count_unknown` is set.
         count: i64 = "count";
         /// When the last of the messages is due, or expires.
         ends_ms: Option<i64> = "endsMillis";
@@ -56,12 +59,13 @@ body! {
         group: Option<String> = "group";
         /// Whether a connected member of that group reads the topic.
         has_members: bool = "hasMembers";
-        /// Whether the archive or an earlier store of the set may hold messages that this store does not know.
+        /// Whether `count` may be incomplete, because the archive or a message store that the broker set used earlier
+        /// may hold messages that the answering broker does not know.
         is_count_unknown: bool = "isCountUnknown";
         /// Why the messages are still needed.
         kind: RemainsKind = "kind";
-        /// The topic. `None` for waiting messages that were counted without being read, and for unknown messages in an
-        /// archive.
+        /// The topic. `None` if the broker counted messages that await delivery without reading their records, or if
+        /// the entry stands for unknown messages in the archive.
         topic: Option<String> = "topic";
     }
 }
@@ -71,7 +75,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Remains: Standard, large {
-        /// The counted topics that have a running group which broadcasts.
+        /// The counted topics that a running consumer group reads in broadcast mode.
         broadcast_topics: Vec<String> = "broadcastTopics";
         /// The counts. Empty if no message is still needed.
         items: Vec<RemainingMessages> = "items";

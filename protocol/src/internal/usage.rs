@@ -1,25 +1,28 @@
 //! How a broker reports its disk usage: the JSON request and answer for the usage by topic, and keys in its runtime
 //! table (the key-value answer to `GET_BROKER_RUNTIME_INFO`).
+//!
+//! In `body!`, each field is followed by its JSON name. `Standard` selects standard JSON rather than the dialect of
+//! Java's Fastjson, and `large` raises the size limit.
 
 use std::collections::BTreeMap;
 
 use crate::body::body;
 
-/// In a broker's runtime table: by how many bytes the log can grow until its disk reaches the limit.
+/// Runtime table key: by how many bytes the commit log can grow until the disk usage limit is reached.
 pub const DISK_ROOM: &str = "diskRoomBytes";
-/// In the runtime table: whether the broker deletes unexpired messages at that limit, instead of refusing sends.
+/// Runtime table key: whether the broker deletes unexpired messages at the disk usage limit, instead of refusing sends.
 pub const DELETES_EARLY: &str = "diskDeletesEarly";
-/// In the runtime table: the bytes per second that are written to the log.
+/// Runtime table key: the bytes per second that are written to the commit log.
 pub const LOG_RATE: &str = "commitLogBytesPerSecond";
-/// In the runtime table: for how many hours log files are kept.
+/// Runtime table key: for how many hours commit log files are kept.
 pub const LOG_HOURS: &str = "commitLogReservedHours";
 
 body! {
-    /// Body of GET_TOPIC_USAGE (31141).
+    /// The body of a `GET_TOPIC_USAGE` request.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct UsageQuery: Standard {
-        /// Only this topic.
+        /// The topic to report on, or `None` for all topics.
         topic: Option<String> = "topic";
     }
 }
@@ -32,7 +35,7 @@ body! {
         bytes: i64 = "bytes";
         /// When the newest message was stored; 0 if there is none.
         last_ms: i64 = "lastMillis";
-        /// The number of readable messages, including archived ones.
+        /// The number of readable messages, including those in the archive (tiered storage).
         messages: i64 = "messages";
         /// Estimated bytes of purged or expired messages that are still in the commit log.
         purged_bytes: i64 = "purgedBytes";

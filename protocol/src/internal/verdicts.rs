@@ -1,25 +1,29 @@
-//! Optional header fields of the requests about deployed (server-side) message filters. Most belong to
-//! `JUDGE_MESSAGES`, with which a broker asks its filter server for a verdict, keep or drop, on each message. Older
-//! peers ignore these fields.
+//! Protocol constants for deployed message filters: WebAssembly modules that a filter server runs on behalf of a
+//! broker. With the request `JUDGE_MESSAGES`, the broker sends it message records and gets a verdict, keep or drop, for
+//! each.
+//!
+//! This file has the names of optional header fields (which older peers ignore), a response code, a cache limit, a
+//! message property, and a helper that strips the body from a record.
 
 use crate::MessageView;
 use crate::message::{MAGIC_AT, body_at, body_len_at};
 
-/// In a request: the filter stops when it has kept this many messages.
+/// Request field: the filter stops when it has kept this many messages.
 pub const MAX_KEPT: &str = "mostKept";
 
-/// In an answer: the filter's WebAssembly module never reads a message's body, not even its length. Later requests may
-/// omit the bodies.
+/// Answer field: the filter never reads a message's body, not even its length. Later requests may omit the bodies.
 pub const IGNORES_BODIES: &str = "ignoresBodies";
 
-/// In a request: this is a dry run, which must neither count in the filter's stats nor pause the filter. With this
-/// field, `GET_DEPLOYED_FILTERS` asks a broker for the verdict on the record in the request's body.
+/// Request field: this is a dry run, which must neither count in the filter's stats nor cause the filter to be paused.
+///
+/// `GET_DEPLOYED_FILTERS`, which normally lists a broker's filters, also accepts this field. The broker then returns
+/// the verdict on the message record in the request's body.
 pub const DRY_RUN: &str = "trial";
 
-/// In the broker's answer to a dry run: whether the filter keeps the message. Absent if the filter fails on it.
+/// Field of the broker's answer to a dry run: whether the filter keeps the message. Absent if the filter fails.
 pub const KEPT: &str = "kept";
 
-/// In the broker's answer to a dry run: why the filter fails on the message.
+/// Field of the broker's answer to a dry run: why the filter failed on the message.
 pub const FAILURE: &str = "failure";
 
 /// The response code for loading, deploying or attaching a module that is still being compiled. Repeat the request.
@@ -29,15 +33,18 @@ pub const STILL_COMPILING: i32 = 31011;
 pub const MAX_CACHED_MODULES: usize = 64;
 
 /// A property of a message that was dead-lettered because a filter failed on it. The value is the message's attempt
-/// count at that time. Later copies inherit the property, so a copy with a different attempt count has since been
-/// delivered to a consumer.
+/// count at that time.
+///
+/// Later copies of the message inherit the property, so its presence alone does not show that the filter caused the
+/// latest failure. If a copy's attempt count differs from this value, it has since been delivered to a consumer.
 pub const FILTER_FAILED_AT: &str = "FILTER_FAILED_AT_ATTEMPT";
 
-/// Appends the record of a message, with an empty body.
+/// Appends a message's commit log record to `out` with the body removed, for filters that ignore bodies.
 pub fn append_without_body(message: &MessageView, out: &mut Vec<u8>) {
     let raw = message.raw();
     let body_len = message.body().len();
     let size = (raw.len() - body_len) as u32;
+    // Write the new record size, the fields before the body, a body length of 0, and the fields after the body.
     out.extend_from_slice(&size.to_be_bytes());
     out.extend_from_slice(&raw[MAGIC_AT..body_len_at(message.sys_flag())]);
     out.extend_from_slice(&0_u32.to_be_bytes());

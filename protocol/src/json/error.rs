@@ -60,8 +60,8 @@ pub enum BodyError {
 }
 
 impl BodyError {
-    /// Adds a member name or `[index]` at the start of the path.
-    pub(crate) fn with_parent(self, step: &str) -> Self {
+    /// Prepends `segment`, a member name or `[index]`, to the path of a `Mismatch`. Other errors are unchanged.
+    pub(crate) fn with_parent(self, segment: &str) -> Self {
         match self {
             BodyError::Mismatch {
                 at,
@@ -69,9 +69,9 @@ impl BodyError {
                 found,
             } => {
                 let at = match at.as_str() {
-                    "" | "body" => step.to_owned(),
-                    at if at.starts_with('[') => format!("{step}{at}"),
-                    at => format!("{step}.{at}"),
+                    "" | "body" => segment.to_owned(),
+                    at if at.starts_with('[') => format!("{segment}{at}"),
+                    at => format!("{segment}.{at}"),
                 };
                 BodyError::Mismatch {
                     at,

@@ -13,7 +13,7 @@ use crc32fast::Hasher;
 
 use super::layout::body_at;
 use super::{EncodeError, RecordFields, RecordRef};
-use crate::crc::{BodyHash, CRC_BITS};
+use crate::crc::{BodyHash, CRC_MASK};
 use crate::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC};
 use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
 
@@ -108,7 +108,7 @@ fn encode_seal(crc: u32) -> [u8; SEAL_LEN] {
     let mut seal = [PAIR_SEPARATOR; SEAL_LEN];
     let (start, rest) = seal.split_at_mut(PREFIX.len());
     start.copy_from_slice(PREFIX);
-    let mut number = crc & CRC_BITS;
+    let mut number = crc & CRC_MASK;
     for digit in rest.iter_mut().take(DIGITS) {
         *digit = b'0' + (number % 10) as u8;
         number /= 10;

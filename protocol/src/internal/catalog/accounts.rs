@@ -1,4 +1,7 @@
-//! The entries for users and account quotas in the catalog, the cluster-wide settings that the name servers store.
+//! The entries for users and accounts in the catalog, the versioned store of cluster-wide settings on the name servers.
+//!
+//! In `setting!`, `struct Name: Kind` declares the value of the catalog entries of that kind. The string after each
+//! field is its JSON name.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +11,8 @@ use super::map::Opaque;
 use super::setting::setting;
 
 setting! {
-    /// A user of ACL 2.0. The entry holds a password, so it must never be written to a broker's journal.
+    /// A user of ACL 2.0, the access control of RocketMQ 5.x. The entry holds a password, so it must never be written
+    /// to a broker's journal (its replicated log of metadata changes).
     pub struct UserEntry: User {
         /// Whether the user's requests are refused.
         is_disabled: bool = "disabled";
@@ -22,7 +26,8 @@ setting! {
 }
 
 setting! {
-    /// A counter that changes with each deletion of a user, so that the catalog records the revision of the deletion.
+    /// A counter of user deletions. The catalog records the revision at which each entry last changed, so this entry
+    /// shows when a user was last deleted.
     pub struct UserDeletions: UserDeletions {
         /// The number of deletions.
         count: i64 = "count";
@@ -30,8 +35,8 @@ setting! {
 }
 
 setting! {
-    /// The accounts with which the brokers of one broker set sign their requests. No other set may change these
-    /// accounts, because that would stop this set's replication.
+    /// The accounts with which the brokers of one broker set (a master and its slaves) sign their requests. No other
+    /// set may change these accounts, because that would stop this set's replication.
     pub struct Signers: Signers {
         /// The account names.
         accounts: BTreeSet<String> = "accounts";
@@ -39,7 +44,7 @@ setting! {
 }
 
 setting! {
-    /// The quotas of a user, or of an account of `plain_acl.yml`.
+    /// The quotas of a user, or of an account in `plain_acl.yml`, the ACL file of RocketMQ 4.x.
     pub struct QuotaEntry: AccountQuota {
         /// The limits, such as `send.rate`.
         attributes: Attributes = "attributes";

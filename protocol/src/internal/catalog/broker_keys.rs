@@ -1,21 +1,26 @@
-//! Extensions to RocketMQ's requests that update (25) and read (26) a broker's configuration: setting keys for a whole
-//! cluster, and reporting where each value comes from.
+//! Extensions to RocketMQ's requests `UPDATE_BROKER_CONFIG` and `GET_BROKER_CONFIG`: setting configuration keys for a
+//! whole cluster, and reporting where each value comes from.
+//!
+//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
+//! Fastjson dialect.
 
 use std::collections::BTreeMap;
 
 use crate::body::body;
 
-/// A header field of the update request. If present, the keys are stored in the catalog (the cluster-wide settings). A
-/// key with an empty value is removed from it.
+/// A header field of `UPDATE_BROKER_CONFIG`. If present, the request's keys are stored in the catalog (the cluster-wide
+/// settings on the name servers). An empty value removes its key from the catalog.
 pub const CLUSTER_FIELD: &str = "catalogKeys";
-/// A header field of the read request. If present, the answer is [`KeyOrigins`], and carries this field too.
+/// A header field of `GET_BROKER_CONFIG`. If present, the answer's body is [`KeyOrigins`], and its header carries this
+/// field too.
 pub const ORIGINS_FIELD: &str = "keyOrigins";
 
 body! {
-    /// The keys of a broker that differ from their defaults, or that a request has set.
+    /// The sources of a broker's configuration values. Covers the keys that differ from their defaults or were set by
+    /// an update request.
     #[non_exhaustive]
     pub struct KeyOrigins: Standard {
-        /// Where each value comes from, in words for operators.
+        /// Maps each key to a human-readable description of its value's source.
         origins: BTreeMap<String, String> = "origins";
         /// Keys that were changed at run time, but will lose that change when the broker restarts. Each value names the
         /// source that wins at startup, such as the command line.

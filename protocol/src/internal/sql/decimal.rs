@@ -9,7 +9,7 @@ pub(super) const MAX_NUMBER_LEN: usize = 1000;
 /// The value `0.DIGITS` times ten to the power of `exponent`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Decimal<'t> {
-    /// The source text, before any negation.
+    /// The text that was parsed. `negated` does not change it.
     pub(super) text: &'t str,
     /// How the value compares with zero.
     sign: Ordering,
@@ -32,9 +32,9 @@ impl<'t> Decimal<'t> {
             Some(at) => (&unsigned[..at], unsigned[at + 1..].parse::<i32>().ok()?),
             None => (unsigned, 0),
         };
-        let point = mantissa.bytes().take_while(u8::is_ascii_digit).count();
-        let is_number = match &mantissa.as_bytes()[point..] {
-            [] | [b'.'] => point > 0,
+        let point_index = mantissa.bytes().take_while(u8::is_ascii_digit).count();
+        let is_number = match &mantissa.as_bytes()[point_index..] {
+            [] | [b'.'] => point_index > 0,
             [b'.', fraction @ ..] => fraction.iter().all(u8::is_ascii_digit),
             _ => false,
         };
@@ -53,12 +53,12 @@ impl<'t> Decimal<'t> {
             digits: significant.trim_end_matches(['0', '.']),
             // Add the distance from the first significant digit to the point: 123.4 is 0.1234e3, and 0.05 is 0.5e-1. If
             // that digit follows the point, the point's own character must not count.
-            exponent: i64::from(exponent) + point as i64 - first_significant as i64
-                + i64::from(first_significant > point),
+            exponent: i64::from(exponent) + point_index as i64 - first_significant as i64
+                + i64::from(first_significant > point_index),
         })
     }
 
-    /// As SQL's CAST, which allows blanks around the number.
+    /// Parses like SQL's `CAST`, which allows whitespace around the number. The length limit includes the whitespace.
     pub(super) fn cast(text: &'t str) -> Option<Self> {
         Self::parse((text.len() <= MAX_NUMBER_LEN).then_some(text)?.trim_ascii())
     }

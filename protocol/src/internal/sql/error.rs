@@ -11,7 +11,7 @@ pub enum SelectorError {
     /// The text is longer than [`MAX_LENGTH`].
     #[error("the expression has {0} bytes, at most {MAX_LENGTH} are accepted")]
     TooLong(usize),
-    /// Nested deeper than [`MAX_DEPTH`].
+    /// The expression is nested deeper than [`MAX_DEPTH`], near this byte offset.
     #[error("the expression is nested deeper than {MAX_DEPTH} levels near byte {0}")]
     TooDeep(usize),
     /// A character that begins no token.
@@ -30,10 +30,10 @@ pub enum SelectorError {
         /// Byte offset of its start.
         at: usize,
     },
-    /// A number that Java's parser refuses (too large, or a float that is zero).
+    /// A number that RocketMQ's Java parser also refuses: one that is too large, or a float that evaluates to zero.
     #[error("number {text} at byte {at} is out of range")]
     Number {
-        /// As written.
+        /// The number as written in the selector.
         text: String,
         /// Byte offset of its start.
         at: usize,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-/// Bit `n` stands for the position after `n` characters of the pattern, not counting `%`.
+/// A set of positions in the pattern. Bit `n` stands for the position after `n` characters, not counting `%`.
 type Positions = u128;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -50,6 +50,7 @@ impl Pattern {
                 literal => pattern.literals.entry(literal).or_default(),
             };
             *positions |= pattern.end;
+            // Advance to the next position: a left shift by one bit that detects overflow.
             pattern.end = pattern.end.checked_mul(2).ok_or("a pattern of LIKE has at most 127 characters besides %: use CONTAINS for a longer text")?;
         }
         Ok(pattern)

@@ -1,16 +1,19 @@
-//! SQL's three-valued AND and OR, in which `None` means unknown. Subscriptions and where expressions share them.
+//! SQL's three-valued AND and OR, in which `None` means unknown (NULL). Used to evaluate message filter expressions.
 
 use std::convert::Infallible;
 
-/// AND (`decisive` false) and OR (`decisive` true). Evaluation stops at the first decisive operand, or at the first error.
+/// Combines `operands` with AND if `short_circuit_on` is false, or with OR if it is true.
+///
+/// Evaluation stops at the first error, or at the first operand equal to `short_circuit_on`, which is then the result.
+/// Otherwise the result is unknown if any operand is unknown.
 pub(super) fn try_chain<E>(
     operands: impl IntoIterator<Item = Result<Option<bool>, E>>,
-    decisive: bool,
+    short_circuit_on: bool,
 ) -> Result<Option<bool>, E> {
-    let mut result = Some(!decisive);
+    let mut result = Some(!short_circuit_on);
     for operand in operands {
         match operand? {
-            Some(value) if value == decisive => return Ok(Some(decisive)),
+            Some(value) if value == short_circuit_on => return Ok(Some(short_circuit_on)),
             Some(_) => {}
             None => result = None,
         }
@@ -21,8 +24,11 @@ pub(super) fn try_chain<E>(
 /// [`try_chain`] for operands that cannot fail.
 pub(super) fn chain(
     operands: impl IntoIterator<Item = Option<bool>>,
-    decisive: bool,
+    short_circuit_on: bool,
 ) -> Option<bool> {
-    let Ok(result) = try_chain(operands.into_iter().map(Ok::<_, Infallible>), decisive);
+    let Ok(result) = try_chain(
+        operands.into_iter().map(Ok::<_, Infallible>),
+        short_circuit_on,
+    );
     result
 }
