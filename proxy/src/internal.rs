@@ -1,4 +1,4 @@
-//! Not for users: what our own crates and tests need of the proxy. It may change in any release.
+//! The proxy's internal API, for mini-MQ's other crates and tests. It may change in any release.
 
 use minimq_common::config::Config;
 
@@ -11,10 +11,10 @@ use crate::server::{Proxy, Running, StartError};
 pub use crate::timings::Timings;
 pub use crate::transport::executor::{CallExecutor, run_with_calls};
 
-/// As [`Proxy::start`], with other timings.
+/// Like [`Proxy::start`], but with custom intervals and timeouts, for tests.
 ///
 /// # Errors
-/// [`StartError`].
+/// Returns a [`StartError`] if the proxy cannot start.
 pub fn start(config: &Config<ProxyConfig>, timings: Timings) -> Result<Running, StartError> {
     Proxy::start_with(config, timings, &Host::default())
 }
@@ -22,7 +22,7 @@ pub fn start(config: &Config<ProxyConfig>, timings: Timings) -> Result<Running, 
 /// Like [`Proxy::start`], with the hooks that the embedding program provides in `host`.
 ///
 /// # Errors
-/// [`StartError`].
+/// Returns a [`StartError`] if the proxy cannot start.
 pub fn start_in(host: &Host, config: &Config<ProxyConfig>) -> Result<Running, StartError> {
     Proxy::start_with(config, Timings::default(), host)
 }

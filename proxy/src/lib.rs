@@ -1,8 +1,10 @@
-//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs, and makes remoting requests to brokers for them. It stores
-//! nothing and has no account: receipt handles and transaction ids say where a message is, and brokers check each client's own
-//! signature. So any proxy serves any call.
+//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs, and translates their calls into requests to brokers
+//! in *remoting*, RocketMQ's original TCP protocol.
 //!
-//! Each layer imports only those before it. `tests/proxy/layers.rs` in the repository has the order of all files.
+//! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
+//! message is. It needs no credentials, because brokers verify each client's own signature.
+//!
+//! Each layer imports only the layers listed above it. `tests/proxy/layers.rs` in the repository checks this.
 //!
 //! | layer | what |
 //! |---|---|

@@ -24,7 +24,7 @@ use crate::sessions::member::Identity;
 use crate::sessions::session::Session;
 use crate::sessions::slot::{ClientBinding, ClientSlot};
 use crate::upstream::routes::Route;
-use crate::wire::headers::{Headers, credential, timeout_of};
+use crate::wire::headers::{Headers, parse_credential, parse_timeout};
 use crate::wire::responses::Responses;
 use crate::wire::status::{Refusal, Result, check_answer, code};
 
@@ -55,16 +55,16 @@ impl Call {
             );
             return Err(Refusal::new(code::CLIENT_ID_REQUIRED, reason));
         }
-        let credential = credential(headers.authorization.text());
+        let credential = parse_credential(headers.authorization.text());
         let identity = Identity {
             client_id: id.to_owned(),
             access_key: credential.map(|(key, _)| key.to_owned()),
         };
-        let timeout = timeout_of(headers.timeout.text())
+        let timeout = parse_timeout(headers.timeout.text())
             .map_or(connection.context.timings.max_call_timeout, |timeout| {
                 timeout.min(connection.context.timings.max_call_timeout)
             });
-        let ClientBinding { session, slot } = connection.slots.bind(identity, headers)?;
+        let ClientBinding { session, slot } = connection.clients.bind(identity, headers)?;
         Ok(Self {
             context: connection.context.clone(),
             session,

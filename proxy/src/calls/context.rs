@@ -21,9 +21,11 @@ pub(crate) struct Context {
     pub(crate) timings: Timings,
     pub(crate) memory: MemoryBudget,
     pub(crate) routes: Arc<Routes>,
+    /// Creates the clients with which the proxy reaches brokers.
     pub(super) connector: Arc<Connector>,
     pub(super) body_limit: BodyLimit,
     pub(crate) sessions: Arc<Sessions>,
+    /// Why clients were recently refused at their startup, kept so that the Java SDK can report the real reason.
     pub(super) refused_starts: RefusedStarts,
     /// Limits the `ReceiveMessage` calls that wait for messages (`grpcMaxWaitingReceives`).
     pub(crate) receive_permits: Arc<Semaphore>,

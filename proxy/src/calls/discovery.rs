@@ -85,7 +85,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     // errors of this call. So repeat a recent such refusal here.
     call.context
         .refused_starts
-        .check(&call.session.member.identity, &request.topic)?;
+        .repeat_refusal(&call.session.member.identity, &request.topic)?;
     let types = description
         .rules
         .only_type

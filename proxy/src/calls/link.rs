@@ -8,12 +8,14 @@ use crate::sessions::slot::ClientSlots;
 use crate::wire::responses::Responses;
 
 pub(crate) struct ConnectionContext {
+    /// The proxy-wide state, shared by all connections.
     pub(crate) context: Arc<Context>,
+    /// The client's address, as `ip:port`.
     pub(crate) peer_text: Arc<str>,
     /// Encodes responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
     /// The producers and consumers that use this connection.
-    pub(crate) slots: Arc<ClientSlots>,
+    pub(crate) clients: Arc<ClientSlots>,
 }
 
 impl ConnectionContext {
@@ -21,7 +23,7 @@ impl ConnectionContext {
         Arc::new(Self {
             peer_text: peer.to_string().into(),
             responses: Arc::new(Responses::new(&context.memory)),
-            slots: ClientSlots::new(context.sessions.clone()),
+            clients: ClientSlots::new(context.sessions.clone()),
             context,
         })
     }

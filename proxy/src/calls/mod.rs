@@ -1,5 +1,21 @@
-//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs. `dispatch` chooses the handler, and `call` has the
-//! context with which every handler sends requests to brokers.
+//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs.
+//!
+//! Handlers:
+//!
+//! * `discovery`: topic routes and queue assignments
+//! * `send`: sending and recalling messages, and ending transactions
+//! * `receive`: receiving messages
+//! * `settle`: acknowledging, delaying or dead-lettering a received message
+//! * `telemetry`: the stream on which client and proxy exchange settings
+//! * `membership`: registering and unregistering a client at the brokers
+//!
+//! Shared by the handlers:
+//!
+//! * `dispatch`: reads a request and chooses its handler
+//! * `call`, `link`, `context`: the state of one call, of one connection, and of the whole proxy, respectively
+//! * `names`: validates topic and group names, and adds their namespace
+//! * `presence`: keeps brokers informed about a client whose calls are spread over several proxies
+//! * `rights`: detects that a client has lost an access right
 
 mod call;
 pub(crate) mod context;

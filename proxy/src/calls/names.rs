@@ -1,6 +1,6 @@
-//! Validates the topic and group names in gRPC calls, and maps them to the names used at brokers. With
-//! `grpcEnableNamespaces`, name `A` in namespace `N` becomes `N%A`, as for remoting clients. Access control sees the
-//! mapped names.
+//! Validates the topic and group names in gRPC calls, and maps them to the names used at brokers. A call passes each as
+//! a `Resource`: a name and an optional namespace. With the setting `grpcEnableNamespaces`, name `A` in namespace `N`
+//! becomes `N%A`, as for clients of RocketMQ's TCP protocol. Access control sees the mapped names.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use crate::wire::Resource;
 use crate::wire::resource::requested_name;
 use crate::wire::status::{Refusal, Result, code};
 
-type Check = fn(&str) -> std::result::Result<(), String>;
+type NameValidator = fn(&str) -> std::result::Result<(), String>;
 
 impl Call {
     /// Validates a topic, and returns its name at the brokers. System topics are refused.
@@ -27,35 +27,40 @@ impl Call {
             .map_err(|reason| Refusal::new(code::ILLEGAL_CONSUMER_GROUP, reason))
     }
 
+    /// Returns the name, prefixed with its namespace if one applies. The name must be valid both with and without the
+    /// prefix.
     fn full_name<'r>(
         &self,
         resource: &'r Option<Resource>,
-        check: Check,
+        validate: NameValidator,
     ) -> std::result::Result<Cow<'r, str>, String> {
-        let short = requested_name(resource);
-        check(short)?;
-        // The SDK for Rust sends no header, and the one for Node.js leaves the namespace out of most resources.
+        let bare_name = requested_name(resource);
+        validate(bare_name)?;
+        // Prefer the resource's namespace, and fall back to the one in the call's gRPC header. Both are needed:
+        // RocketMQ's Rust SDK sends no such header, and its Node.js SDK leaves the namespace out of most resources.
         let namespace = match resource {
             Some(resource) if !resource.namespace.is_empty() => &resource.namespace,
             _ => &self.namespace,
         };
         if namespace.is_empty() {
-            return Ok(short.into());
+            return Ok(bare_name.into());
         }
         if !self.context.config.grpc.enable_namespaces {
             self.warn_of_ignored_namespace(namespace);
-            return Ok(short.into());
+            return Ok(bare_name.into());
         }
-        // With the separator in it, one namespace could be part of another.
+        // A namespace that contains `%` would be ambiguous: name `C` in `A%B` would equal name `B%C` in `A`. Otherwise,
+        // namespaces follow the rules for group names.
         if namespace.contains(name::NAMESPACE_SEPARATOR) || name::check_group(namespace).is_err() {
             return Err("a namespace has only the characters |a-zA-Z0-9_- and counts to the length of each name".to_owned());
         }
-        let full = name::with_namespace(short, namespace);
-        check(&full)
+        let full = name::with_namespace(bare_name, namespace);
+        validate(&full)
             .map_err(|reason| format!("with its namespace, the name is {full}: {reason}"))?;
         Ok(full)
     }
 
+    /// Logs the warning once per client.
     fn warn_of_ignored_namespace(&self, namespace: &str) {
         let member = &self.session.member;
         if !member.has_warned_of_namespace.swap(true, Ordering::Relaxed) {

@@ -14,15 +14,16 @@ use crate::calls::call::Call;
 use crate::wire::status::{Refusal, Result, code};
 
 impl Call {
-    /// Called when a broker has allowed this call. The first time, keeps the client's slot and starts to watch its
-    /// rights.
+    /// Called when a broker has authorized this call. On the first such call, marks the client's slot as admitted, and
+    /// spawns a task that revokes the slot when the client loses a right.
     pub(crate) fn admit(&self) {
-        // A client without an account has no right to lose.
-        // `slot.admit()` returns true only the first time.
+        // Start the watch only once (`slot.admit()` is true only the first time), and only for a client with an
+        // account, since an anonymous client has no right to lose.
         if let Some(slot) = &self.slot
             && slot.admit()
             && self.session.member.identity.access_key.is_some()
         {
+            // The task ends when the slot is dropped, so it must not hold the slot itself.
             let call = self.without_slot();
             let authenticating_broker = slot.authenticating_broker();
             slot.revoke_after(async move {
@@ -38,21 +39,22 @@ impl Call {
     }
 }
 
-/// Returns the first authorization failure from any master of the client. Restarts the watches when the client's topics
-/// or masters change.
+/// Returns the first authorization failure from any master that hosts the client's topics. Restarts the watches when
+/// those topics or masters change.
 async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>>) -> Refusal {
     let timings = &call.context.timings;
-    let masters_now = async || call.with_timeout(timings.short_timeout).masters().await;
+    let current_masters = async || call.with_timeout(timings.short_timeout).masters().await;
     loop {
-        let data = call.heartbeat_data();
-        let masters = masters_now().await;
+        let heartbeat = call.heartbeat_data();
+        let masters = current_masters().await;
+        // With `WATCH_RIGHTS`, the broker holds the heartbeat for the given time, unless a right is revoked.
         let request = Command::request(request::HEART_BEAT)
             .with_ext(WATCH_RIGHTS, &timings.rights_watch.as_millis().to_string())
-            .with_body(data.to_wire());
-        let changed = async {
+            .with_body(heartbeat.to_wire());
+        let topics_or_masters_changed = async {
             loop {
                 let woken = call.session.member.topics_changed.notified();
-                if call.heartbeat_data() != data || masters_now().await != masters {
+                if call.heartbeat_data() != heartbeat || current_masters().await != masters {
                     return;
                 }
                 let _ = timeout(timings.route_refresh, woken).await;
@@ -68,7 +70,7 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
         tokio::select! {
             Err(refusal) = watches => return refusal,
             // Debounce, because a starting client may add many topics in a row.
-            () = changed => sleep(timings.rights_pause).await,
+            () = topics_or_masters_changed => sleep(timings.rights_pause).await,
         }
     }
 }

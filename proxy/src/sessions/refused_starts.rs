@@ -1,8 +1,9 @@
-//! Remembers why a gRPC client's first settings were refused, so that the Java SDK reports the real reason.
+//! Remembers why a gRPC client was refused at startup, so that RocketMQ's Java SDK reports the real reason.
 //!
-//! After such a refusal, that SDK tries to start twice more and reports only the last failure. Those attempts write to
-//! the `Telemetry` stream that has already ended, which hides the reason. But each attempt begins with `QueryRoute`, so
-//! the proxy repeats the refusal there.
+//! A client starts by calling `QueryRoute` for its topics, and then sends its `Settings` (what it publishes or
+//! subscribes to) on a `Telemetry` stream. If the proxy refuses the settings, the stream ends. The Java SDK tries twice
+//! more on the ended stream and reports only the last failure, which hides the reason. So the proxy repeats the
+//! original refusal in its answer to each retry's `QueryRoute`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,14 +21,15 @@ const MAX_TOPICS: usize = 1024;
 
 struct RefusedStart {
     identity: Identity,
-    /// The hashes of the topics in the refused settings. Routes of other topics are still served, for a running client
-    /// that has lost one right.
-    topics: Vec<i32>,
+    /// The topics in the refused settings. Only their routes are refused, so that a running client that has lost access
+    /// to a topic can still look up others.
+    topic_hashes: Vec<i32>,
     refusal: Refusal,
     refused_at: Instant,
 }
 
-/// The recent refusals, newest first. Not part of the sessions, because a refused client keeps no session.
+/// The recent refusals, newest first, each kept for `lifetime`. They cannot be stored in the clients' sessions, because
+/// a refused client has none.
 pub(crate) struct RefusedStarts {
     latest: Mutex<VecDeque<RefusedStart>>,
     lifetime: Duration,
@@ -53,7 +55,7 @@ impl RefusedStarts {
         let topics = published.chain(entries.flat_map(|entry| &entry.topic));
         let start = RefusedStart {
             identity: identity.clone(),
-            topics: topics.take(MAX_TOPICS).map(hash_of).collect(),
+            topic_hashes: topics.take(MAX_TOPICS).map(hash_of).collect(),
             refusal: Refusal::new(refusal.code, refusal.reason()),
             refused_at: Instant::now(),
         };
@@ -69,13 +71,18 @@ impl RefusedStarts {
             .retain(|start| start.identity != *identity);
     }
 
-    /// Fails if settings of this client that name this topic have just been refused.
-    pub(crate) fn check(&self, identity: &Identity, topic: &Option<Resource>) -> Result<()> {
+    /// For `QueryRoute`: returns the remembered refusal as an error, if this client's refused settings included
+    /// `topic`.
+    pub(crate) fn repeat_refusal(
+        &self,
+        identity: &Identity,
+        topic: &Option<Resource>,
+    ) -> Result<()> {
         let mut latest = self.latest.lock();
         latest.retain(|start| start.refused_at.elapsed() < self.lifetime);
         let found = latest.iter().find(|start| start.identity == *identity);
         match found.zip(topic.as_ref()) {
-            Some((start, topic)) if start.topics.contains(&hash_of(topic)) => {
+            Some((start, topic)) if start.topic_hashes.contains(&hash_of(topic)) => {
                 Err(start.refusal.clone())
             }
             _ => Ok(()),

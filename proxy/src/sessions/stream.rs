@@ -16,19 +16,22 @@ use crate::wire::responses::Responses;
 #[derive(Clone)]
 pub(crate) struct TelemetrySender {
     pub(crate) frames: mpsc::Sender<tonic::Result<Bytes>>,
+    /// Encodes the connection's responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
 }
 
 impl TelemetrySender {
-    /// Sends a command. Waits while too many response bytes are unread, checking every `poll_interval`; a small first
-    /// command never waits. No further command of the client is read meanwhile.
+    /// Sends a command. While the memory limit is reached, first waits for room, checking every `poll_interval`. The
+    /// caller does not read from the client's stream during that wait.
     pub(crate) async fn send(
         &self,
         command: &TelemetryCommand,
-        is_first: bool,
+        is_first_on_stream: bool,
         poll_interval: Duration,
     ) {
-        if !is_first
+        // Every command must wait for room, except a stream's first if it is small: `check_room_for` always accepts a
+        // small length.
+        if !is_first_on_stream
             || self
                 .responses
                 .check_room_for(command.encoded_len())
@@ -41,7 +44,7 @@ impl TelemetrySender {
         let _ = self.frames.send(Ok(self.responses.encode(command))).await;
     }
 
-    /// Returns whether there was room for the command.
+    /// Sends a command without waiting. Returns false if the memory limit is reached, or the stream is full or closed.
     pub(crate) fn try_send(&self, command: &TelemetryCommand) -> bool {
         self.responses.has_room()
             && self

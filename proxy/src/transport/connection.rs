@@ -15,7 +15,7 @@ use crate::wire::memory::CALL_BYTES;
 
 pub(super) struct Connection {
     pub(super) proxy: Arc<ProxyState>,
-    /// The state that the connection's calls share. Its `slots` track the clients that use this connection.
+    /// The state that the connection's calls share. Its `clients` track the clients that use this connection.
     pub(super) shared: Arc<ConnectionContext>,
     /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
     permit: Option<OwnedSemaphorePermit>,
@@ -64,7 +64,7 @@ impl Connection {
         loop {
             let calls_before = self.total_calls.load(Ordering::Relaxed);
             sleep(self.proxy.context.timings.idle).await;
-            self.shared.slots.forget_idle_clients();
+            self.shared.clients.forget_idle_clients();
             if self.total_calls.load(Ordering::Relaxed) == calls_before
                 && self.open_calls.load(Ordering::Relaxed) == 0
             {
@@ -79,10 +79,10 @@ impl Connection {
         loop {
             // Wait until access control refuses a client. Then poll: the connection is safe once any of its clients is
             // authorized, and until then is evicted if the proxy reaches its limit.
-            self.shared.slots.refused.notified().await;
+            self.shared.clients.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;
-                if self.shared.slots.has_admitted() {
+                if self.shared.clients.has_admitted() {
                     break;
                 }
                 if self.proxy.connection_permits.available_permits() == 0 {

@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 
-/// Takes the calls of one connection from hyper.
+/// The executor given to hyper. Instead of spawning a call's future, it sends the future to `run_with_calls`.
 #[derive(Clone)]
 pub struct CallExecutor(mpsc::UnboundedSender<BoxFuture<'static, ()>>);
 
@@ -25,12 +25,14 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExe
 }
 
 /// Runs a connection together with its calls. The calls that are still open at its end are dropped.
-pub async fn run_with_calls<C: Future>(connection: impl FnOnce(CallExecutor) -> C) -> C::Output {
+pub async fn run_with_calls<C: Future>(
+    make_connection: impl FnOnce(CallExecutor) -> C,
+) -> C::Output {
     let (sender, mut receiver) = mpsc::unbounded_channel();
-    let mut connection = pin!(connection(CallExecutor(sender)));
+    let mut connection = pin!(make_connection(CallExecutor(sender)));
     let mut calls = FuturesUnordered::new();
     poll_fn(|cx| {
-        // Calls that were woken go first, so that their responses leave in this turn.
+        // Poll the calls before the connection, so that the connection writes their responses in this same poll.
         while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
         let output = connection.as_mut().poll(cx);
         // The connection adds calls only while it is polled, so the channel need not wake this task.
@@ -38,6 +40,7 @@ pub async fn run_with_calls<C: Future>(connection: impl FnOnce(CallExecutor) -> 
             // A panic ends only its own call.
             calls.push(AssertUnwindSafe(call).catch_unwind());
         }
+        // Give the newly added calls their first poll.
         while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
         output
     })

@@ -16,7 +16,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use crate::calls::dispatch::{METHODS, handle_call};
 use crate::transport::connection::{Connection, OpenCall};
 use crate::transport::health;
-use crate::wire::compression::{ACCEPT_ENCODING, ACCEPTED, Encoding};
+use crate::wire::compression::{ACCEPT_ENCODING, ACCEPTED_ENCODINGS, Encoding};
 use crate::wire::headers::Headers;
 use crate::wire::requests::RequestReader;
 use crate::wire::responses::Frames;
@@ -41,7 +41,7 @@ pub(super) fn serve(
         };
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-        headers.insert(ACCEPT_ENCODING, ACCEPTED);
+        headers.insert(ACCEPT_ENCODING, ACCEPTED_ENCODINGS);
         Ok(response)
     })
 }

@@ -24,6 +24,8 @@ use crate::transport::port::ProxyState;
 /// HTTP/2 limit, clients would wait without learning why.
 const SURPLUS_STREAMS: usize = 100;
 
+/// Serves the connection until it closes. `first_byte` was already read from `stream` to detect the protocol. `permit`
+/// is `None` if the connection exceeds `grpcMaxConnections`; all its calls are then refused.
 pub(super) async fn serve(
     proxy: &Arc<ProxyState>,
     stream: Stream,
@@ -31,17 +33,20 @@ pub(super) async fn serve(
     peer: SocketAddr,
     permit: Option<OwnedSemaphorePermit>,
 ) {
+    // Some SDKs send an `:authority` header that the HTTP/2 library would reject, so it is overwritten.
     let stream = AuthorityRewriter::new(stream, first_byte);
     let connection = Connection::new(proxy.clone(), peer, permit);
-    if let Err(error) = run_with_calls(|executor| run(&connection, stream, executor)).await
+    if let Err(error) =
+        run_with_calls(|executor| serve_until_closed(&connection, stream, executor)).await
         && !connection.has_had_calls()
     {
         proxy.log_connection_failure(peer, &error);
     }
-    connection.shared.slots.close();
+    // Detach the producers and consumers that used this connection.
+    connection.shared.clients.close();
 }
 
-async fn run(
+async fn serve_until_closed(
     connection: &Arc<Connection>,
     stream: AuthorityRewriter,
     executor: CallExecutor,
@@ -50,33 +55,35 @@ async fn run(
     let context = &proxy.context;
     let stopping = &context.stopping;
     let service = service_fn(|request| grpc::serve(connection.clone(), request));
-    let mut served = pin!(
+    let mut serving = pin!(
         http2::Builder::new(executor)
             .timer(TokioTimer::new())
             .keep_alive_interval(context.timings.ping)
             .keep_alive_timeout(context.timings.ping)
             .auto_date_header(false)
             .max_concurrent_streams((context.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
-            // A consumer that closes cancels all its calls at once.
+            // A consumer that closes resets all its streams at once, which hyper must not treat as a reset flood.
             .max_pending_accept_reset_streams(context.config.grpc.max_streams)
             .serve_connection(TokioIo::new(stream), service)
     );
     tokio::select! {
-        ended = &mut served => return Ok(ended?),
+        ended = &mut serving => return Ok(ended?),
         () = connection.until_idle() => {}
         () = shared.responses.until_stalled(context.timings.response_read_timeout) => {
             tracing::warn!(peer = %shared.peer_text, "a client does not read its responses: its connection is closed");
             return Ok(());
         }
+        // The proxy is at its connection limit, and access control has refused all clients of this connection.
         () = connection.until_evictable() => return Ok(()),
         () = stopping.cancelled() => {}
     }
-    served.as_mut().graceful_shutdown();
-    let time = if stopping.is_cancelled() {
+    // The connection is idle, or the proxy is stopping: give open calls time to finish.
+    serving.as_mut().graceful_shutdown();
+    let grace_period = if stopping.is_cancelled() {
         Duration::from_secs(context.config.grpc.shutdown_s)
     } else {
         context.timings.drain
     };
-    let _ = timeout(time, served).await;
+    let _ = timeout(grace_period, serving).await;
     Ok(())
 }

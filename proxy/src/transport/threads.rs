@@ -1,8 +1,9 @@
 //! Pins each proxy connection to one thread, together with the tasks that it spawns, such as its connections to
 //! brokers.
 //!
-//! A call wakes its connection several times. A runtime that steals work often continues it on another core, whose cache lacks the
-//! open calls, and whose allocator has to hand their memory back. That costs up to a fifth of the processor time.
+//! Each gRPC call wakes its connection's task several times. A work-stealing runtime often resumes the task on another
+//! core. There the state of the open calls is not in the CPU cache, and freed memory must be returned to the thread
+//! that allocated it. Without pinning, that costs up to a fifth of the CPU time.
 
 use std::io;
 use std::sync::Arc;
@@ -14,40 +15,42 @@ use tokio::sync::oneshot;
 /// A pool of single-threaded runtimes, started on demand. They end, with all their tasks, when the pool is dropped.
 pub(super) struct ConnectionThreads {
     threads: Vec<Thread>,
-    limit: usize,
+    max_threads: usize,
 }
 
 struct Thread {
     runtime: Handle,
     /// Counts the thread's connections by its reference count: each holds a clone.
-    load: Arc<()>,
-    _end: oneshot::Sender<()>,
+    connection_token: Arc<()>,
+    /// Dropping this sender stops the thread.
+    _stop_tx: oneshot::Sender<()>,
 }
 
 impl Thread {
     fn start() -> io::Result<Self> {
-        let (end, ended) = oneshot::channel();
-        let (report, started) = std::sync::mpsc::channel();
-        // The runtime is built on its thread, because it must not be dropped inside the caller's if no thread can start.
+        let (stop_tx, stop_rx) = oneshot::channel();
+        let (handle_tx, handle_rx) = std::sync::mpsc::channel();
+        // Build the runtime on the new thread. If it were built here and the thread failed to start, it would be
+        // dropped in the caller's async context, where tokio panics.
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
-                let _ = report.send(Ok(runtime.handle().clone()));
-                let _ = runtime.block_on(ended);
+                let _ = handle_tx.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(stop_rx);
             }
-            Err(error) => _ = report.send(Err(error)),
+            Err(error) => _ = handle_tx.send(Err(error)),
         };
         std::thread::Builder::new()
             .name("proxy-calls".to_owned())
             .spawn(run)?;
         Ok(Self {
-            runtime: started.recv().map_err(io::Error::other)??,
-            load: Arc::default(),
-            _end: end,
+            runtime: handle_rx.recv().map_err(io::Error::other)??,
+            connection_token: Arc::default(),
+            _stop_tx: stop_tx,
         })
     }
 
     fn connections(&self) -> usize {
-        Arc::strong_count(&self.load) - 1
+        Arc::strong_count(&self.connection_token) - 1
     }
 }
 
@@ -58,13 +61,14 @@ impl ConnectionThreads {
         let workers = Handle::current().metrics().num_workers();
         Self {
             threads: Vec::new(),
-            limit: if workers > 1 { workers } else { 0 },
+            max_threads: if workers > 1 { workers } else { 0 },
         }
     }
 
-    /// Runs a connection on the thread with the fewest connections.
+    /// Runs a connection on the thread with the fewest connections, after starting another thread if none is idle and
+    /// the limit allows. If the pool has no threads, uses the caller's runtime.
     pub(super) fn spawn(&mut self, connection: impl Future<Output = ()> + Send + 'static) {
-        if self.threads.len() < self.limit
+        if self.threads.len() < self.max_threads
             && self.threads.iter().all(|thread| thread.connections() > 0)
         {
             match Thread::start() {
@@ -82,8 +86,10 @@ impl ConnectionThreads {
             tokio::spawn(connection);
             return;
         };
-        let load = thread.load.clone();
-        thread.runtime.spawn(connection.map(|()| drop(load)));
+        let connection_token = thread.connection_token.clone();
+        thread
+            .runtime
+            .spawn(connection.map(|()| drop(connection_token)));
     }
 }
 

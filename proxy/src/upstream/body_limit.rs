@@ -34,11 +34,13 @@ impl BodyLimit {
         }
     }
 
-    /// The highest limit of any broker. Each broker enforces its own.
+    /// The highest limit that any broker has reported, capped at `ceiling`; the configured value until the first
+    /// report. A broker with a lower limit refuses larger messages itself.
     pub(crate) fn get(&self) -> usize {
         self.current.load(Ordering::Relaxed)
     }
 
+    /// Whether a broker's report could still raise the limit.
     pub(crate) fn can_grow(&self) -> bool {
         self.get() < self.ceiling
     }

@@ -1,5 +1,5 @@
-//! Creates the remoting clients with which the proxy's sessions reach brokers, and limits the total bytes in their send
-//! queues.
+//! Creates the clients with which the gRPC proxy reaches brokers over RocketMQ's TCP protocol, and limits the total
+//! bytes in their send queues.
 
 use std::sync::Arc;
 
@@ -11,20 +11,22 @@ use crate::config::ProxyConfig;
 use crate::wire::status::{Refusal, Result, code};
 
 /// Bodies up to this size are exempt from the limit: a socket accepts them at once if its send queue is empty.
-const SMALL_BODY: usize = 16 << 10;
+const SMALL_BODY_BYTES: usize = 16 << 10;
 
 pub(crate) struct Connector {
     tls: ClientTls,
+    /// Opens in-memory connections to brokers that run in the proxy's process.
     pub(crate) local_brokers: Option<Dialer>,
-    /// `grpcMaxPendingBytes`.
+    /// The capacity of `outbox` in bytes: the setting `grpcMaxPendingBytes`.
     limit: u64,
     /// Counts the request bytes that brokers have not read yet. They stay queued even if their call times out or is
     /// cancelled.
     outbox: SharedOutbox,
 }
 
-/// Wraps the dialer of in-process brokers, so that the broker's end of each connection runs on the current runtime. A
-/// broker's handlers may block, and must stay off the proxy's connection threads.
+/// Wraps the dialer of in-process brokers. Dialing starts the broker's end of the connection on the dialing thread's
+/// runtime. A broker's handlers may block, so they must stay off the proxy's connection threads. The wrapper therefore
+/// always dials within the runtime in which it was created.
 fn in_current_runtime(dial: Dialer) -> Dialer {
     let runtime = Handle::current();
     Arc::new(move |address| {
@@ -44,21 +46,22 @@ impl Connector {
         }
     }
 
+    /// Creates a client. `request_handler` serves the requests that brokers send to it.
     pub(crate) fn client(
         &self,
-        requests: Arc<dyn ServerRequests>,
+        request_handler: Arc<dyn ServerRequests>,
     ) -> std::result::Result<Client, TlsError> {
         let config = ClientConfig {
             tls: self.tls.clone(),
             ..ClientConfig::default()
         };
         self.outbox
-            .client(config, requests, self.local_brokers.clone())
+            .client(config, request_handler, self.local_brokers.clone())
     }
 
     /// Refuses a large body while the send queues are full.
     pub(crate) fn check_room_for(&self, body_len: usize) -> Result<()> {
-        if body_len <= SMALL_BODY || !self.outbox.is_full() {
+        if body_len <= SMALL_BODY_BYTES || !self.outbox.is_full() {
             return Ok(());
         }
         let reason = format!(

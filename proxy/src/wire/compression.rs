@@ -1,5 +1,5 @@
-//! Decompresses gRPC request messages (`grpc-encoding`). The proxy never compresses responses, which every client must
-//! accept.
+//! Decompresses gRPC request messages (`grpc-encoding`). Responses are always sent uncompressed, since every gRPC
+//! client must accept that.
 
 use std::io::Read;
 
@@ -10,7 +10,8 @@ use crate::wire::memory::RequestCharge;
 use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
-pub(crate) const ACCEPTED: HeaderValue = HeaderValue::from_static("identity,deflate,gzip");
+pub(crate) const ACCEPTED_ENCODINGS: HeaderValue =
+    HeaderValue::from_static("identity,deflate,gzip");
 /// Decompression proceeds in chunks of this size, each charged against the memory limit.
 const CHUNK_BYTES: u64 = 32 << 10;
 
@@ -34,7 +35,8 @@ impl Encoding {
         }
     }
 
-    /// Decompresses a message. Stops soon after `max_len` bytes, so the caller must check the length.
+    /// Decompresses a message, and adds its size to `charge`, the request's share of the proxy's memory limit. Stops
+    /// without an error once the output exceeds `max_len`, so the caller must check the length.
     pub(crate) fn decompress(
         self,
         compressed: &[u8],
@@ -60,7 +62,7 @@ impl Encoding {
                 }
             }
         }
-        // Spare capacity would not be counted.
+        // Only the length was charged, so release the unused capacity.
         plain.shrink_to_fit();
         Ok(plain)
     }

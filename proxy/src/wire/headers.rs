@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
 
-/// The headers that the proxy reads. Picking them in one pass is cheaper than looking each up, and a waiting call keeps no map.
+/// The headers that the proxy reads. Extracting them in one pass is cheaper than looking each up, and lets the
+/// `HeaderMap` be freed before a long-running call starts to wait.
 #[derive(Clone, Default)]
 pub(crate) struct Headers {
     pub(crate) client_id: Header,
@@ -19,10 +20,10 @@ pub(crate) struct Headers {
 }
 
 impl From<HeaderMap> for Headers {
-    fn from(all: HeaderMap) -> Self {
+    fn from(header_map: HeaderMap) -> Self {
         let mut headers = Self::default();
-        for (name, value) in all {
-            // Only the first value of a repeated header comes with its name.
+        for (name, value) in header_map {
+            // `HeaderMap` yields no name for the second and later values of a repeated header. Ignore those values.
             let Some(name) = name else { continue };
             let header = match name.as_str() {
                 "x-mq-client-id" => &mut headers.client_id,
@@ -53,15 +54,17 @@ impl Header {
     }
 }
 
-/// The access key and the signature of `MQv2-HMAC-SHA1 Credential=KEY/…, SignedHeaders=x-mq-date-time, Signature=HEX`.
-pub(crate) fn credential(authorization: &str) -> Option<(&str, &str)> {
+/// Returns `(access key, signature)` from an `authorization` header of this form:
+///
+/// `MQv2-HMAC-SHA1 Credential=KEY/…, SignedHeaders=x-mq-date-time, Signature=HEX`
+pub(crate) fn parse_credential(authorization: &str) -> Option<(&str, &str)> {
     let (_, parts) = authorization.split_once(' ')?;
     let part = |name: &str| {
         parts
             .split(',')
             .find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='))
     };
-    // Without an account, the Python SDK signs with an empty key.
+    // Treat an empty key as no credential: the Python SDK sends one when no account is configured.
     let key = part("Credential")?
         .split('/')
         .next()
@@ -70,7 +73,7 @@ pub(crate) fn credential(authorization: &str) -> Option<(&str, &str)> {
 }
 
 /// Reads `grpc-timeout`: a number and its unit.
-pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
+pub(crate) fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
         "H" => Duration::from_secs(3600),
@@ -107,27 +110,27 @@ mod tests {
                 "MQv2-HMAC-SHA1 Credential={credential}, SignedHeaders=x-mq-date-time, Signature=AB"
             )
         };
-        assert_eq!(credential(&of("key")), Some(("key", "AB")));
+        assert_eq!(parse_credential(&of("key")), Some(("key", "AB")));
         assert_eq!(
-            credential(&of("key=/region/Rocketmq")),
+            parse_credential(&of("key=/region/Rocketmq")),
             Some(("key=", "AB"))
         );
-        assert_eq!(credential(&of("")), None);
-        assert_eq!(credential("Credential=key"), None);
+        assert_eq!(parse_credential(&of("")), None);
+        assert_eq!(parse_credential("Credential=key"), None);
     }
 
     #[test]
     fn time_outs_are_read_in_every_unit_and_nonsense_is_none() {
         assert_eq!(
-            timeout_of("2999871u"),
+            parse_timeout("2999871u"),
             Some(Duration::from_micros(2_999_871))
         );
         assert_eq!(
-            timeout_of("99999999H"),
+            parse_timeout("99999999H"),
             Some(Duration::from_secs(99_999_999 * 3600))
         );
         for text in ["", "S", "3", "-3S", "3é"] {
-            assert_eq!(timeout_of(text), None, "{text}");
+            assert_eq!(parse_timeout(text), None, "{text}");
         }
     }
 }

@@ -1,11 +1,12 @@
-//! Helpers for the gRPC type `Resource`, the name and namespace of a topic or group. At the brokers, the proxy may
-//! prefix the name with the namespace.
+//! Helpers for the gRPC type `Resource`, the name and namespace of a topic or group. The *requested name* is the name
+//! that the client sent. The *full name* is the one that the proxy sends to brokers, and may have the namespace as a
+//! prefix.
 
 use minimq_protocol::name;
 
 use crate::wire::Resource;
 
-/// The name as the client has written it.
+/// The name that the client sent, or "" if the resource is missing.
 pub(crate) fn requested_name(resource: &Option<Resource>) -> &str {
     resource.as_ref().map_or("", |resource| &resource.name)
 }
