@@ -23,6 +23,7 @@ pub fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
 /// The address at which other machines reach this one: that of the interface with the default route, else that of any
 /// interface other than loopback, IPv4 first. Loopback if there is no other.
 pub fn own_ip() -> IpAddr {
+    // The two destinations are reserved for documentation, so they normally match only the default route.
     source_ip_for("0.0.0.0:0", "192.0.2.1:9")
         .or_else(|| interface_ip(IpAddr::is_ipv4))
         .or_else(|| source_ip_for("[::]:0", "[2001:db8::1]:9"))
@@ -30,21 +31,21 @@ pub fn own_ip() -> IpAddr {
         .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
-/// The local address that the kernel would use to reach `to`. Connecting a datagram socket sends no packet.
-pub(crate) fn source_ip_for(from: &str, to: &str) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(from).ok()?;
-    socket.connect(to).ok()?;
+/// The local address that the kernel would use to reach `destination`. Connecting a datagram socket sends no packet.
+pub(crate) fn source_ip_for(bind_addr: &str, destination: &str) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(bind_addr).ok()?;
+    socket.connect(destination).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 /// An address of an interface other than loopback. For networks without a default route, such as those between
 /// containers.
-fn interface_ip(family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
+fn interface_ip(is_in_family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().ok()?;
     let usable = interfaces.iter().filter(|interface| {
         interface.is_oper_up() && !interface.is_loopback() && !interface.is_link_local()
     });
-    usable.map(if_addrs::Interface::ip).find(family)
+    usable.map(if_addrs::Interface::ip).find(is_in_family)
 }
 
 /// Resolves `host:port`. Takes an IPv4 address if there is one, as Java does: many machines list `::1` for
@@ -61,7 +62,8 @@ fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
     found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 
-/// A socket that serves both families shows an IPv4 peer as `::ffff:10.0.0.9`. This returns 10.0.0.9.
+/// Converts an IPv4-mapped address such as `::ffff:10.0.0.9`, which a dual-stack socket reports for an IPv4 peer, to
+/// plain IPv4.
 pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -29,7 +29,7 @@ impl Budget {
     }
 
     /// Reserves `bytes` even if that exceeds the limit.
-    pub(crate) fn add(&self, bytes: usize) {
+    pub(crate) fn force_reserve(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
     }
 

@@ -5,29 +5,35 @@ use std::cell::RefCell;
 
 use bytes::BytesMut;
 
-/// Size of each class and how many spare buffers a thread keeps of it.
+/// For each size class: (buffer size in bytes, maximum number of pooled buffers per thread). A class is an index into
+/// this array.
 const CLASSES: [(usize, usize); 3] = [(8 << 10, 32), (64 << 10, 8), (256 << 10, 4)];
 
-pub(crate) const SMALLEST: usize = 0;
-pub(crate) const LARGEST: usize = CLASSES.len() - 1;
+pub(crate) const SMALLEST_CLASS: usize = 0;
+pub(crate) const LARGEST_CLASS: usize = CLASSES.len() - 1;
 
 thread_local! {
     static POOL: RefCell<[Vec<BytesMut>; CLASSES.len()]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
 }
 
 pub(crate) const fn size_of_class(class: usize) -> usize {
-    CLASSES[if class < LARGEST { class } else { LARGEST }].0
+    CLASSES[if class < LARGEST_CLASS {
+        class
+    } else {
+        LARGEST_CLASS
+    }]
+    .0
 }
 
-/// The smallest class whose buffers are larger than `capacity`.
+/// The smallest class whose buffers are larger than `capacity`, or else the largest class.
 pub(crate) fn class_above(capacity: usize) -> usize {
     let below = CLASSES.iter().filter(|(size, _)| *size <= capacity);
-    below.count().min(LARGEST)
+    below.count().min(LARGEST_CLASS)
 }
 
 /// An empty buffer of at least the size of the class.
 pub(crate) fn take(class: usize) -> BytesMut {
-    let class = class.min(LARGEST);
+    let class = class.min(LARGEST_CLASS);
     POOL.with_borrow_mut(|pool| pool[class].pop())
         .unwrap_or_else(|| BytesMut::with_capacity(CLASSES[class].0))
 }
@@ -36,16 +42,18 @@ pub(crate) fn take(class: usize) -> BytesMut {
 /// are still in use, if it fits no class, or if the pool is full.
 pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
-    if buffer.capacity() > 2 * CLASSES[LARGEST].0 {
+    if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {
         return;
     }
     // Find the largest class that fits. `try_reclaim` recovers the space of frames that were split off, which may raise
     // the capacity, so the limit is checked again.
     for class in (0..CLASSES.len()).rev() {
-        let (size, keep) = CLASSES[class];
+        let (size, max_pooled) = CLASSES[class];
         if buffer.try_reclaim(size) {
             POOL.with_borrow_mut(|pool| {
-                if pool[class].len() < keep && buffer.capacity() <= 2 * CLASSES[LARGEST].0 {
+                if pool[class].len() < max_pooled
+                    && buffer.capacity() <= 2 * CLASSES[LARGEST_CLASS].0
+                {
                     pool[class].push(buffer);
                 }
             });
@@ -72,11 +80,11 @@ mod tests {
 
     #[test]
     fn a_buffer_whose_frames_are_alive_is_not_reused() {
-        let mut buffer = take(SMALLEST);
+        let mut buffer = take(SMALLEST_CLASS);
         buffer.extend_from_slice(b"frame");
         let frame = buffer.split_to(5).freeze();
         recycle(buffer);
-        let mut other = take(SMALLEST);
+        let mut other = take(SMALLEST_CLASS);
         other.extend_from_slice(b"XXXXX");
         assert_eq!(&frame[..], b"frame");
     }

@@ -231,7 +231,7 @@ impl Connection {
         {
             let mut outbox = self.shared.outbox.lock();
             self.check_capacity(outbox.len(), frames.len(), limit, urgent)?;
-            self.budgets().queued.add(frames.len());
+            self.budgets().queued.force_reserve(frames.len());
             outbox.append(frames);
         }
         self.wake_task();
@@ -339,7 +339,7 @@ impl Connection {
                 outbox.truncate(before);
                 return Err(error.into());
             }
-            self.budgets().queued.add(len);
+            self.budgets().queued.force_reserve(len);
         }
         self.wake_task();
         Ok(pending)

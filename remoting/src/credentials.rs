@@ -1,4 +1,5 @@
-//! [`Credentials`] sign requests for servers with access control.
+//! [`Credentials`] sign requests for servers with access control. The access key and the signature travel in a
+//! request's `ext` fields, the key-value pairs of its header.
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{
@@ -25,7 +26,7 @@ impl Credentials {
         }
     }
 
-    /// Adds a security token.
+    /// Adds the token of a temporary account, which is sent with each request.
     pub fn security_token(mut self, token: impl Into<String>) -> Self {
         self.security_token = Some(token.into());
         self
@@ -36,7 +37,7 @@ impl Credentials {
         &self.access_key
     }
 
-    /// Proves to a server that this client knows the secret. See [`SigningKey::prove`].
+    /// Signs `content`, to prove to a server that this client knows the secret key. See [`SigningKey::prove`].
     #[doc(hidden)]
     pub fn prove(&self, content: &[u8]) -> Proof {
         self.key.prove(content)
@@ -45,10 +46,11 @@ impl Credentials {
     /// Whether the given keys match these credentials. The secret is compared in constant time.
     #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
-        // The secret itself is not stored. Two secrets are equal if they produce the same signature.
+        // The secret itself is not stored, so compare signatures: sign a sample (no header fields, and the access key
+        // as the body) with the given secret, and verify it with the stored key.
         let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());
-        let same = self.key.verify([], access_key.as_bytes(), &signature);
-        same && self.access_key == access_key
+        let is_same_secret = self.key.verify([], access_key.as_bytes(), &signature);
+        is_same_secret && self.access_key == access_key
     }
 }
 
@@ -66,12 +68,13 @@ impl RequestSigner for Credentials {
         if let Some(token) = &self.security_token {
             request.ext.push(SECURITY_TOKEN, token);
         }
-        // Some brokers include this field in the signature and some do not; all accept a signature without it.
-        let signed = request
+        // Leave out `UNIQUE_KEY_QUERY`, a flag of message queries. Brokers differ in whether they include it in the
+        // signature, but all accept a signature without it.
+        let signed_fields = request
             .ext
             .iter()
             .filter(|(key, _)| *key != UNIQUE_KEY_QUERY && *key != SIGNATURE);
-        let signature = self.key.sign(signed, &request.body);
+        let signature = self.key.sign(signed_fields, &request.body);
         request.ext.push(SIGNATURE, &signature);
     }
 }

@@ -18,7 +18,7 @@ pub(crate) const MAX_SLICES: usize = 128;
 
 /// When the buffer of heads runs out of room, it is reallocated if it holds at most this many bytes. Otherwise a new
 /// buffer is started.
-const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST) / 2;
+const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS) / 2;
 /// Room reserved for one head.
 const TYPICAL_HEAD_LEN: usize = 768;
 
@@ -262,7 +262,7 @@ impl FrameBuffer {
     fn heads_with_room(&mut self, more: usize) -> &mut BytesMut {
         let capacity = self.heads.capacity();
         if capacity == 0 {
-            self.heads = buffer_pool::take(buffer_pool::SMALLEST);
+            self.heads = buffer_pool::take(buffer_pool::SMALLEST_CLASS);
         } else if capacity - self.heads.len() < more && self.heads.len() > MAX_GROWABLE_LEN {
             self.detach_heads();
             self.heads = buffer_pool::take(buffer_pool::class_above(capacity));

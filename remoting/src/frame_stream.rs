@@ -62,7 +62,7 @@ impl FrameQueue {
 
     /// Appends an encoded frame.
     pub fn push(&mut self, frame: &Bytes) {
-        self.budgets.queued.add(frame.len());
+        self.budgets.queued.force_reserve(frame.len());
         self.frames.push_encoded(frame);
     }
 

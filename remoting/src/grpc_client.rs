@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use tokio::net::TcpStream;
 
 /// How HTTP/2 begins without TLS (RFC 9113, section 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
 /// First byte of a TLS connection.
-const HANDSHAKE: u8 = 0x16;
-/// The first message of a TLS client is shorter than this.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// Enough bytes for a TLS ClientHello.
 const PEEK_LEN: usize = 4096;
 
 /// The port of this process's gRPC proxy; 0 if it has none.
@@ -35,17 +35,19 @@ pub(crate) fn wrong_port_warning() -> String {
 pub(crate) async fn is_grpc_client(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     stream.peek(&mut first).await?;
-    if first != [HANDSHAKE] && first != [PREFACE[0]] {
+    if first != [TLS_HANDSHAKE] && first != [HTTP2_PREFACE[0]] {
         return Ok(false);
     }
     let mut bytes = vec![0; PEEK_LEN];
     let len = stream.peek(&mut bytes).await?;
-    Ok(bytes.starts_with(PREFACE) || offers_http2(&bytes[..len]))
+    Ok(bytes.starts_with(HTTP2_PREFACE) || offers_http2(&bytes[..len]))
 }
 
-/// Looks for the extension ALPN (RFC 7301) with `h2`: its type 16, its length, and the length of its list of names.
-fn offers_http2(hello: &[u8]) -> bool {
-    (0..hello.len()).any(|at| match &hello[at..] {
+/// Whether a TLS ClientHello offers `h2` in its ALPN extension (RFC 7301). Instead of parsing the message, scans for
+/// the start of that extension, which is three big-endian `u16`s: the type (16), the extension's length, and the length
+/// of the protocol list (2 less). Each name in the list is prefixed with its length.
+fn offers_http2(client_hello: &[u8]) -> bool {
+    (0..client_hello.len()).any(|at| match &client_hello[at..] {
         [0, 16, 0, len, 0, list_len, rest @ ..] if len.checked_sub(2) == Some(*list_len) => {
             let list = rest.get(..usize::from(*list_len)).unwrap_or_default();
             list.windows(3).any(|name| name == b"\x02h2")

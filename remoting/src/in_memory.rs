@@ -13,14 +13,15 @@ use crate::stream::SocketOrPipe;
 use crate::task::Task;
 use crate::{Client, ClientConfig, Limits, NoServerRequests, ServerHandle, Service, TlsError};
 
-/// The placeholder socket address of a pipe.
+/// A pipe has no socket address, so this placeholder is used where one is required.
 pub(crate) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9));
 
 /// The capacity of a pipe in each direction. When it is full the writer waits, as with a socket.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// Opens a pipe to the server at an address. `None` leaves that address to TCP.
+/// Opens a pipe to the server at an address. Returns `None` if the client should connect to that address over TCP
+/// instead.
 pub type Dialer = Arc<dyn Fn(&str) -> Option<io::Result<DuplexStream>> + Send + Sync>;
 
 /// A server that accepts pipes, with its service type erased.
@@ -45,9 +46,9 @@ impl PipeListener {
     /// The server has stopped, or has too many connections.
     pub fn connect(&self, peer: IpAddr) -> io::Result<DuplexStream> {
         let server = self.0.upgrade().ok_or(io::ErrorKind::ConnectionRefused)?;
-        let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-        server.accept_pipe(theirs, SocketAddr::new(peer, 0))?;
-        Ok(ours)
+        let (client_end, server_end) = tokio::io::duplex(PIPE_BYTES);
+        server.accept_pipe(server_end, SocketAddr::new(peer, 0))?;
+        Ok(client_end)
     }
 }
 
@@ -64,7 +65,8 @@ pub fn client_in_memory(
     Client::with_registry(config, Arc::new(NoServerRequests), registry, Some(dialer))
 }
 
-/// Serves one connection until it ends. `id` must be unique for the service.
+/// Runs `service`, a request handler, on one pipe until the connection ends. `id` must be unique among the service's
+/// connections.
 pub async fn serve_in_memory<S: Service>(service: Arc<S>, id: u64, pipe: DuplexStream) {
     let registry = Registry::new(Limits::default());
     let connection = Connection::new(ConnectionParams {

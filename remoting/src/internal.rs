@@ -17,15 +17,16 @@ pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
 pub use crate::opener::{Attempt, NewConnection, OpenResult, Opener};
 
-/// Has `opener` make the client's connections.
+/// Makes the client open its connections through `opener`, a custom connection factory.
 ///
 /// # Panics
-/// If the client has one already.
+/// If the client already has an opener.
 pub fn set_opener(client: &Client, opener: impl Opener + 'static) {
     crate::client::set_opener(client, opener);
 }
 
-/// The address for which the client uses a connection. The socket's peer may be a gateway.
+/// The server address that the client opened `connection` for. It differs from the socket's peer address if a proxy
+/// relays the connection.
 pub fn address_of(client: &Client, connection: &crate::Connection) -> Option<Arc<str>> {
     crate::client::address_of(client, connection)
 }
@@ -35,8 +36,9 @@ pub fn source_of(connection: &crate::Connection) -> Source {
     connection.source()
 }
 
-/// A memory budget that several clients share for their unwritten requests, instead of each client's
-/// `outbox_bytes_all`. The clients also share a budget for partly received answers.
+/// A memory budget that several clients share for their outboxes: the requests that are queued but not yet written to a
+/// socket. It replaces each client's own limit, `Limits::outbox_bytes_all`. The clients also share a second budget, for
+/// partly received answers.
 #[derive(Debug)]
 pub struct SharedOutbox(Arc<Budgets>);
 
@@ -44,7 +46,8 @@ impl SharedOutbox {
     /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
-            // Exceeding this limit closes connections, so it is never set below the default.
+            // Exceeding the budget for partly received frames closes connections, so it is never set below its default,
+            // `begun_bytes_all`.
             partial_frames: Budget::new(limit.max(Limits::default().begun_bytes_all)),
             queued: Budget::new(limit),
         }))
@@ -55,7 +58,8 @@ impl SharedOutbox {
         self.0.queued.is_full()
     }
 
-    /// Creates a client that uses this budget, otherwise like [`Client::with_requests`].
+    /// Creates a client that uses this budget. As in [`Client::with_requests`], `requests` handles the requests that
+    /// servers send to the client. `dialer` connects to servers in the same process.
     ///
     /// # Errors
     /// The TLS settings are wrong.

@@ -13,13 +13,15 @@ use crate::connection::GatewayClient;
 use crate::service::Service;
 use crate::tls::{ClientAuth, ServerTls};
 
-/// Whether each client that completes a TLS handshake has a certificate of a trusted authority.
+/// Whether these TLS settings require every client to present a certificate from a trusted authority.
 pub fn verifies_clients(tls: &ServerTls) -> bool {
     !tls.test_mode && tls.auth_client && tls.client_auth == ClientAuth::Require
 }
 
-/// Handles `INTRODUCE_CLIENT`. The request needs no authentication: unless the service trusts the sender's address, an
-/// introduction can only reduce the sender's permissions.
+/// Handles `INTRODUCE_CLIENT`: records the client's address on the connection. Only the first introduction counts.
+///
+/// Anyone may send this request without authentication. That is safe because the claimed address is marked as trusted
+/// only if the service trusts the sender as a gateway, and an untrusted address can only reduce permissions.
 pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut Answers<'_>) {
     let connection = answers.connection().clone();
     let client = request.ext.get(CLIENT_FIELD).unwrap_or_default();
@@ -30,6 +32,8 @@ pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut A
             "an introduction needs the client's ip:port",
         );
     };
+    // The client's TLS connection ends at the gateway, so only the gateway can verify its certificate. It sends
+    // `CERTIFIED_FIELD` if it has done so.
     if connection.requires_certificate() && !request.ext.contains(CERTIFIED_FIELD) {
         let remark = "this server verifies the certificates of its clients, so the proxy must too: give it tls.server.need.client.auth=require \
                       and tls.server.authClient=true, and connect with TLS";

@@ -1,11 +1,11 @@
-//! Memory, concurrency and time limits for the connections of a remoting server or client.
+//! Memory, concurrency and time limits for the connections of a server or client of remoting, RocketMQ's TCP protocol.
 
 use std::time::Duration;
 
 use minimq_protocol::frame::MAX_FRAME_LEN;
 
-/// Limits of one connection and of all connections together. What exceeds a limit is refused with an error that names
-/// it.
+/// Upper limits for one connection and for all connections together. The error of a refused operation names the limit
+/// that was exceeded.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// Open connections. A new one beyond this is closed at once.
@@ -20,7 +20,7 @@ pub struct Limits {
     pub outbox_bytes: usize,
     /// When this many bytes wait to be written to a peer, no more of its requests are read.
     pub pause_bytes: usize,
-    /// Bytes of incomplete frames, all connections together.
+    /// Bytes of partly received frames, summed over all connections.
     pub begun_bytes_all: usize,
     /// Bytes that wait to be written, all connections together. Beyond this, a connection that has unwritten bytes is
     /// not read from, and nothing more is queued on it.

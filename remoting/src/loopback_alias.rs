@@ -10,8 +10,8 @@ use crate::address::{own_ip, source_ip_for};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether `host` is a name other than `localhost`. Unlike an IP address, it may resolve differently on other machines
-/// or at other times.
+/// Whether `host` is a host name, rather than an IP address or a variant of `localhost`. Such a name may resolve
+/// differently on other machines or at other times.
 pub fn is_machine_name(host: &str) -> bool {
     let is_ip = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     !is_ip
@@ -28,7 +28,7 @@ pub async fn look_up(address: &str) -> Vec<IpAddr> {
     found.map(|address| address.ip()).collect()
 }
 
-/// Whether the host in `host:port` is such a name, and resolves to loopback here.
+/// Whether the host in `host:port` is a machine name (see `is_machine_name`) that resolves to loopback on this machine.
 pub async fn is_loopback_alias(address: &str) -> bool {
     address
         .rsplit_once(':')
@@ -42,9 +42,9 @@ pub async fn own_ip_towards(servers: &[String]) -> IpAddr {
     let found = join_all(servers.iter().map(|server| look_up(server))).await;
     let remote = found.into_iter().flatten().filter(|ip| !ip.is_loopback());
     let source_ips = remote.filter_map(|ip| {
-        let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+        let bind_addr = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         // This only asks the kernel for a route and sends nothing, so the port is arbitrary.
-        source_ip_for(any, &SocketAddr::new(ip, 9).to_string())
+        source_ip_for(bind_addr, &SocketAddr::new(ip, 9).to_string())
     });
     source_ips
         .min_by_key(IpAddr::is_ipv6)

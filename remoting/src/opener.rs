@@ -18,7 +18,8 @@ pub trait Opener: Send + Sync {
     /// would deadlock.
     fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult>;
 
-    /// Whether servers of this process are dialled at their [local addresses](crate::internal::local_address).
+    /// Whether a server that runs in this same process is dialled at the [address on which it
+    /// listens](crate::internal::local_address), instead of the address that it advertises.
     fn uses_local_addresses(&self) -> bool;
 }
 
@@ -35,33 +36,34 @@ impl Attempt<'_> {
         Ok(NewConnection {
             connection: self.client.dial(addr, self.lookups).await?,
             timeout: self.client.connect_timeout(),
-            is_accepted: false,
+            is_pooled: false,
         })
     }
 }
 
-/// A connection that the client's callers cannot use yet. Dropping it closes it.
+/// A connection that has not joined the client's pool yet. It is closed if it is dropped before that.
 pub struct NewConnection {
     connection: Connection,
     timeout: std::time::Duration,
-    is_accepted: bool,
+    is_pooled: bool,
 }
 
 impl NewConnection {
-    /// Makes a request, within the time limit for connecting.
+    /// Sends a handshake request and waits for the answer, for at most the client's connect timeout.
     pub async fn call(&self, request: Command) -> Result<Command, CallError> {
         self.connection.call(request, self.timeout).await
     }
 
+    /// Releases the connection for the client's pool, without closing it.
     pub(crate) fn accept(mut self) -> Connection {
-        self.is_accepted = true;
+        self.is_pooled = true;
         self.connection.clone()
     }
 }
 
 impl Drop for NewConnection {
     fn drop(&mut self) {
-        if !self.is_accepted {
+        if !self.is_pooled {
             self.connection
                 .close(CloseReason::Requested("given up before its first use"));
         }

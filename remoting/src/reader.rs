@@ -43,7 +43,7 @@ impl Reader {
     pub(crate) fn new(max_frame_len: usize, budgets: Arc<Budgets>) -> Self {
         Self {
             buffer: BytesMut::new(),
-            size_class: buffer_pool::SMALLEST,
+            size_class: buffer_pool::SMALLEST_CLASS,
             small_reads: 0,
             next_frame_len: 0,
             max_frame_len,
@@ -59,7 +59,7 @@ impl Reader {
         let buffered = self.buffer.len();
         let spare = self.buffer.capacity() - buffered;
         let missing = self.next_frame_len.saturating_sub(buffered).max(1);
-        if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST) {
+        if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST_CLASS) {
             // For a frame larger than any pooled buffer, quadruple the buffer (to at least 1 MiB) only when it is full.
             // A peer that merely announces a large frame therefore gets no memory for it.
             if spare == 0 {
@@ -73,7 +73,10 @@ impl Reader {
             } else {
                 self.size_class
             };
-            self.move_to(buffer_pool::take(class.min(buffer_pool::LARGEST)), missing);
+            self.move_to(
+                buffer_pool::take(class.min(buffer_pool::LARGEST_CLASS)),
+                missing,
+            );
         }
         Ok(&mut self.buffer)
     }
@@ -111,7 +114,7 @@ impl Reader {
     /// the buffer raises the class, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
-            self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST);
+            self.size_class = (self.size_class + 1).min(buffer_pool::LARGEST_CLASS);
             self.small_reads = 0;
         } else if read < buffer_pool::size_of_class(self.size_class) / 8 {
             self.small_reads += 1;

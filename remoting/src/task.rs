@@ -408,7 +408,7 @@ impl Io {
         }
         let queued = &connection.budgets().queued;
         if unwritten > self.budgeted_bytes {
-            queued.add(unwritten - self.budgeted_bytes);
+            queued.force_reserve(unwritten - self.budgeted_bytes);
         } else {
             queued.release(self.budgeted_bytes - unwritten);
         }
@@ -505,7 +505,7 @@ impl Io {
             if matches!(written, Poll::Ready(Ok(()))) && uses_tls(&self.stream) {
                 let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
             }
-            let mut unread = buffer_pool::take(buffer_pool::SMALLEST);
+            let mut unread = buffer_pool::take(buffer_pool::SMALLEST_CLASS);
             for _ in 0..MAX_DISCARDED_BYTES / unread.capacity().max(1) {
                 unread.clear();
                 match poll_read_buf(Pin::new(&mut self.stream), cx, &mut unread) {
@@ -525,7 +525,7 @@ impl Io {
     /// socket, the kernel would reset the connection and drop the answers that it has not sent yet.
     async fn linger(&mut self) {
         let _ = self.stream.shutdown().await;
-        let mut unread = vec![0; buffer_pool::size_of_class(buffer_pool::SMALLEST)];
+        let mut unread = vec![0; buffer_pool::size_of_class(buffer_pool::SMALLEST_CLASS)];
         while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, self.stream.read(&mut unread)).await {}
     }
 

@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use super::{ClientTls, ServerTls, TlsError, TlsMode};
 use crate::stream::Stream;
 
+/// An uninhabited stub: no connector exists without the feature `tls`.
 pub(crate) enum Connector {}
 
 impl Connector {
@@ -29,7 +30,7 @@ impl Connector {
 pub enum Acceptor {}
 
 impl Acceptor {
-    /// Fails unless TLS is disabled.
+    /// Returns `None` if TLS is disabled. Otherwise fails with an error that names the setting and the missing feature.
     pub fn new(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
         match settings.mode {
             TlsMode::Disabled => Ok(None),

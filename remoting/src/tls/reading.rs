@@ -22,7 +22,7 @@ pub(crate) fn poll_read(
     cx: &mut Context<'_>,
     plaintext: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<()>> {
-    let room = plaintext.remaining();
+    let remaining_before = plaintext.remaining();
     match stream {
         TlsStream::Client(stream) => {
             let (socket, session) = stream.get_mut();
@@ -33,15 +33,16 @@ pub(crate) fn poll_read(
             read_records(socket, session, cx, plaintext)?;
         }
     }
-    if plaintext.remaining() < room {
+    if plaintext.remaining() < remaining_before {
         return Poll::Ready(Ok(()));
     }
-    // Small buffers, waiting and the end of the stream are left to the library.
+    // Nothing was decrypted: the buffer is small, no complete record has arrived, or the stream has ended. The ordinary
+    // read of tokio-rustls handles those cases.
     Pin::new(stream).poll_read(cx, plaintext)
 }
 
-/// Decrypts the received records into `plaintext`, if that buffer is large. Reads only as much from the socket as is
-/// sure to fit, so that a connection needs no buffer of its own.
+/// Reads from the socket once, and decrypts into `plaintext`. Does nothing unless `plaintext` has room for two records
+/// of maximum size. Reads only as much as is sure to fit, so that a connection needs no buffer of its own.
 fn read_records<Side>(
     socket: &mut TcpStream,
     session: &mut ConnectionCommon<Side>,
@@ -49,12 +50,19 @@ fn read_records<Side>(
     plaintext: &mut ReadBuf<'_>,
 ) -> io::Result<()> {
     // Keep room for one more record: the first new byte may complete a record that began in an earlier read.
-    let room = plaintext.remaining().saturating_sub(MAX_RECORD_LEN);
-    if room < MAX_RECORD_LEN || !session.wants_read() {
+    let read_limit = plaintext.remaining().saturating_sub(MAX_RECORD_LEN);
+    if read_limit < MAX_RECORD_LEN || !session.wants_read() {
         return Ok(());
     }
-    let mut encrypted = buffer_pool::take(buffer_pool::class_above(room));
-    if poll_read_buf(Pin::new(socket), cx, &mut (&mut encrypted).limit(room))?.is_ready() {
+    // Borrow a scratch buffer of a suitable size class from the pool.
+    let mut encrypted = buffer_pool::take(buffer_pool::class_above(read_limit));
+    if poll_read_buf(
+        Pin::new(socket),
+        cx,
+        &mut (&mut encrypted).limit(read_limit),
+    )?
+    .is_ready()
+    {
         decrypt(&encrypted, session, plaintext)?;
     }
     buffer_pool::recycle(encrypted);
@@ -72,9 +80,9 @@ fn decrypt<Side>(
             .process_new_packets()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let mut reader = session.reader();
-        while let Ok(text @ [_, ..]) = reader.fill_buf() {
-            let len = text.len();
-            plaintext.put_slice(text);
+        while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+            let len = chunk.len();
+            plaintext.put_slice(chunk);
             reader.consume(len);
         }
     }
