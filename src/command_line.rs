@@ -22,7 +22,7 @@ use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 use crate::cluster::{CatalogMode, Cluster, ClusterBuilder};
 use crate::console::start_console;
 use crate::data::Data;
-use crate::key_values::key_and_value;
+use crate::key_values::parse_key_value;
 use crate::node::{self, NodeCommand};
 use crate::ports::Ports;
 use crate::security::Security;
@@ -258,7 +258,7 @@ fn cluster_builder(options: &Options) -> Result<ClusterBuilder, String> {
         builder = builder.config_file(file);
     }
     for pair in &options.set {
-        let (key, value) = key_and_value(pair)?;
+        let (key, value) = parse_key_value(pair)?;
         builder = builder.set(key, value);
     }
     if let Some(address) = &options.advertise {

@@ -1,14 +1,15 @@
-//! Starts the web console inside the process of a cluster or a node.
+//! Starts the web console (the admin UI) in the same process as the servers that the `minimq` program runs.
 
 use std::net::SocketAddr;
 
 use minimq_mqadmin::Console;
 
-/// Starts the console, unless this build has none. If it fails, the cluster runs without it.
+/// Starts the console on `bind`. `tls_settings` are (key, value) pairs of configuration. Returns `None` if the Cargo
+/// feature `console` is off, or, after printing a warning, if the console fails to start.
 pub(crate) fn start_console(
     name_server: &str,
     bind: SocketAddr,
-    tls: Vec<(String, String)>,
+    tls_settings: Vec<(String, String)>,
     has_access_control: bool,
 ) -> Option<Console> {
     if !cfg!(feature = "console") {
@@ -20,7 +21,7 @@ pub(crate) fn start_console(
             bind.ip()
         );
     }
-    minimq_mqadmin::internal::start_console_on(name_server, bind, tls, has_access_control)
+    minimq_mqadmin::internal::start_console_on(name_server, bind, tls_settings, has_access_control)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

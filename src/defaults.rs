@@ -1,11 +1,11 @@
-//! The broker names and the shutdown timeout that a single-process cluster and a node have in common.
+//! Defaults shared by `minimq` (a whole cluster in one process) and `minimq node` (one member of a cluster).
 
 use std::time::Duration;
 
 /// How long a stopping cluster waits for requests in flight.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// `broker-a`, `broker-b`, …, then by number.
+/// The default name of the broker with this index: `broker-a` to `broker-z`, then `broker-26` and so on.
 pub(crate) fn broker_name(index: usize) -> String {
     match u8::try_from(index) {
         Ok(index @ 0..26) => format!("broker-{}", char::from(b'a' + index)),

@@ -16,13 +16,14 @@ pub enum ClusterError {
     /// A configuration key or value is invalid.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// A name server did not start, or the [catalog](crate::ClusterBuilder::catalog) could not be set up.
+    /// A name server did not start, or the [catalog](crate::ClusterBuilder::catalog) (the cluster-wide metadata on the
+    /// name servers) could not be set up.
     #[error("the name server does not start: {0}")]
     NameServer(#[from] minimq_namesrv::StartError),
     /// A broker did not start.
     #[error("broker {name} does not start: {source}")]
     Broker {
-        /// Its name.
+        /// The broker's name.
         name: String,
         /// The reason.
         source: minimq_broker::StartError,
@@ -38,7 +39,7 @@ pub enum ClusterError {
     Ended,
 }
 
-/// The feature `filters` is missing.
+/// A filter server was requested, but the crate was built without the Cargo feature `filters`.
 #[cfg(not(feature = "filters"))]
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -1,8 +1,11 @@
-//! The filter servers of a cluster. They need the feature `filters`. Without it, starting one is an error.
+//! Starts the filter servers of an in-process cluster. A filter server runs consumers' message filters for one broker.
+//!
+//! The module `role` has two versions with the same interface: the real one with the Cargo feature `filters`, and
+//! otherwise a stub whose `start` always fails. `Running` is the handle of a started server.
 
 pub(crate) use role::{Running, start};
 
-/// Default number of filter servers for each broker.
+/// Default number of filter servers for each broker: 1 with the feature `filters`, otherwise 0.
 pub(crate) const DEFAULT_COUNT: u8 = cfg!(feature = "filters") as u8;
 
 #[cfg(feature = "filters")]
@@ -16,18 +19,19 @@ mod role {
 
     pub(crate) use minimq_filtersrv::Running;
 
-    /// Starts a filter server for this broker on these ports; 0 is a free one. `client_address` is the address for clients.
+    /// Starts a filter server for `broker`. Port 0 selects a free port. `advertised_host` is where clients are told to
+    /// connect. `settings` are (key, value) pairs that override the configuration.
     pub(crate) fn start<'s>(
         (listen, metrics_port): (SocketAddr, u16),
         broker: SocketAddr,
-        client_address: &str,
+        advertised_host: &str,
         settings: impl Iterator<Item = (&'s str, &'s str)>,
     ) -> Result<Running, ClusterError> {
         let mut sources = Sources::default();
         sources.set_key("connectWhichBroker", &broker.to_string());
         sources.set_key("bindAddress", &listen.ip().to_string());
         sources.set_key("listenPort", &listen.port().to_string());
-        sources.set_key("filterServerIP", client_address);
+        sources.set_key("filterServerIP", advertised_host);
         sources.set_key("metricsPromExporterPort", &metrics_port.to_string());
         for (key, value) in settings {
             sources.set_key(key, value);
@@ -43,7 +47,7 @@ mod role {
 
     use crate::error::{ClusterError, FilterServerError};
 
-    /// Cannot exist in this build.
+    /// An uninhabited stand-in for the server's handle, so that callers compile without the feature.
     pub(crate) enum Running {}
 
     impl Running {

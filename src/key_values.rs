@@ -1,4 +1,4 @@
-//! Configuration settings as pairs of key and value, the form in which they are passed to each server.
+//! Configuration settings as key-value pairs, the form in which `minimq` passes them to the servers that it starts.
 
 /// Keys with their values.
 pub(crate) type Settings = Vec<(String, String)>;
@@ -7,8 +7,8 @@ pub(crate) fn setting(key: &str, value: impl ToString) -> (String, String) {
     (key.to_owned(), value.to_string())
 }
 
-/// Splits the value of `--set`.
-pub(crate) fn key_and_value(pair: &str) -> Result<(&str, &str), String> {
+/// Parses the argument of the command-line option `--set KEY=VALUE`.
+pub(crate) fn parse_key_value(pair: &str) -> Result<(&str, &str), String> {
     let (key, value) = pair
         .split_once('=')
         .ok_or_else(|| format!("--set {pair}: expected KEY=VALUE"))?;

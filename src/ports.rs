@@ -1,8 +1,9 @@
-//! The ports on which the servers of a cluster or a node listen, and the address at which they reach each other.
+//! Assigns ports to the servers that run together on one machine: in a cluster embedded in one process, or under the
+//! command `minimq node`. An `index` counts the servers of one kind from 0, and port 0 lets the system choose.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The address by which roles on this machine reach each other.
+/// The address at which servers that listen on `host` reach each other: loopback if `host` is the wildcard address.
 pub(crate) fn internal_ip(host: IpAddr) -> IpAddr {
     match host.is_unspecified() {
         true => Ipv4Addr::LOCALHOST.into(),
@@ -23,23 +24,23 @@ pub enum Ports {
 
 impl Ports {
     pub(crate) fn name_server(self, index: usize) -> u16 {
-        // The port above the first one is the console's.
-        let step = match index {
+        // Skip the port after the first name server's, because the web console uses it.
+        let port_offset = match index {
             0 => 0,
             index => u16::try_from(index + 1).unwrap_or(u16::MAX),
         };
         match self {
-            Self::Usual => 9876u16.saturating_add(step),
-            Self::From(base) => base.saturating_add(step),
+            Self::Usual => 9876u16.saturating_add(port_offset),
+            Self::From(base) => base.saturating_add(port_offset),
             Self::Free => 0,
         }
     }
 
     pub(crate) fn broker(self, index: usize) -> u16 {
-        let step = u16::try_from(index).unwrap_or(u16::MAX).saturating_mul(10);
+        let port_offset = u16::try_from(index).unwrap_or(u16::MAX).saturating_mul(10);
         match self {
-            Self::Usual => 10_911u16.saturating_add(step),
-            Self::From(base) => base.saturating_add(10).saturating_add(step),
+            Self::Usual => 10_911u16.saturating_add(port_offset),
+            Self::From(base) => base.saturating_add(10).saturating_add(port_offset),
             Self::Free => 0,
         }
     }
@@ -57,19 +58,20 @@ impl Ports {
         self.broker(0).saturating_add(9)
     }
 
+    /// The filter server's metrics port, which follows that of the name server.
     pub(crate) fn filter_server_metrics(self) -> u16 {
         self.metrics(None).saturating_add(1)
     }
 
-    /// The metrics port, if metrics are enabled: 5558 for the name server, 5557, 5567, … for the brokers.
-    pub(crate) fn metrics(self, broker: Option<usize>) -> u16 {
-        let step = u16::try_from(broker.unwrap_or(0)).unwrap_or(u16::MAX);
-        let step = step.saturating_mul(10);
-        match (self, broker) {
+    /// The metrics port of the broker with this index, or of the name server for `None`.
+    pub(crate) fn metrics(self, broker_index: Option<usize>) -> u16 {
+        let port_offset = u16::try_from(broker_index.unwrap_or(0)).unwrap_or(u16::MAX);
+        let port_offset = port_offset.saturating_mul(10);
+        match (self, broker_index) {
             (Self::Usual, None) => 5558,
-            (Self::Usual, Some(_)) => 5557u16.saturating_add(step),
+            (Self::Usual, Some(_)) => 5557u16.saturating_add(port_offset),
             (Self::From(base), None) => base.saturating_add(5),
-            (Self::From(base), Some(_)) => base.saturating_add(15).saturating_add(step),
+            (Self::From(base), Some(_)) => base.saturating_add(15).saturating_add(port_offset),
             (Self::Free, _) => 0,
         }
     }

@@ -14,6 +14,7 @@ const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 /// Prints each server's answer, and returns whether all are ready. Ports where nothing listens are skipped, so one
 /// command fits every kind of server.
 pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
+    // `None` until some server has answered.
     let mut ready = None;
     for &port in ports {
         let answer = match query_readiness(port) {
@@ -36,7 +37,7 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
 /// on this machine.
 fn query_readiness(port: u16) -> io::Result<String> {
     let plain = connect(port)?;
-    if let Ok(answer) = exchange(plain)
+    if let Ok(answer) = get_readyz(plain)
         && answer.starts_with("HTTP/")
     {
         return Ok(answer);
@@ -44,7 +45,7 @@ fn query_readiness(port: u16) -> io::Result<String> {
     let config = ClientTls::default().to_rustls().map_err(io::Error::other)?;
     let name = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
     let connection = rustls::ClientConnection::new(config, name).map_err(io::Error::other)?;
-    exchange(rustls::StreamOwned::new(connection, connect(port)?))
+    get_readyz(rustls::StreamOwned::new(connection, connect(port)?))
 }
 
 fn connect(port: u16) -> io::Result<TcpStream> {
@@ -53,7 +54,7 @@ fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-fn exchange(mut stream: impl Read + Write) -> io::Result<String> {
+fn get_readyz(mut stream: impl Read + Write) -> io::Result<String> {
     stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = Vec::new();
     stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;

@@ -1,4 +1,4 @@
-//! The whole cluster in one process.
+//! Entry point of the `minimq` program, which by default runs a whole cluster in one process.
 
 mod allocator;
 

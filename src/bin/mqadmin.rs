@@ -1,4 +1,5 @@
-//! The administration tool.
+//! Entry point of `mqadmin`, the command-line tool that administers a cluster. The crate `minimq_mqadmin` implements
+//! it.
 
 mod allocator;
 

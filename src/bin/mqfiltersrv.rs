@@ -1,4 +1,5 @@
-//! The filter server program.
+//! The entry point of `mqfiltersrv`, the filter server: a process beside a broker that runs consumers' WebAssembly
+//! message filters.
 #![forbid(unsafe_code)]
 
 mod allocator;

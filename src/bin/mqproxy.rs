@@ -1,4 +1,4 @@
-//! The proxy program.
+//! Entry point of `mqproxy`, the proxy that serves RocketMQ's gRPC clients and forwards their calls to the brokers.
 #![forbid(unsafe_code)]
 
 mod allocator;

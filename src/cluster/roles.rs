@@ -155,9 +155,9 @@ impl Roles {
                 .collect()
         };
         let brokers = self.masters.iter().chain(&self.slaves);
-        let metrics = (self.name_servers.iter().map(Slot::metrics))
-            .chain(brokers.map(|at| self.brokers[*at].metrics()))
-            .chain(self.filter_servers.iter().map(Slot::metrics));
+        let metrics = (self.name_servers.iter().map(Slot::metrics_address))
+            .chain(brokers.map(|at| self.brokers[*at].metrics_address()))
+            .chain(self.filter_servers.iter().map(Slot::metrics_address));
         let filter_servers = self.filter_servers.iter().filter_map(Slot::running);
         Addresses {
             name_server: self.name_servers_at(self.host),

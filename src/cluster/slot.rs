@@ -1,5 +1,5 @@
-//! `Slot` holds one server (*role*) of an embedded cluster, and keeps its ports reserved while it is stopped, so that
-//! it restarts at the same addresses.
+//! `Slot` holds one server, such as a broker or a name server, of a cluster that runs inside this process. While the
+//! server is stopped, the slot keeps its ports bound, so that it can restart at the same addresses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,25 +7,29 @@ use std::time::Duration;
 use minimq_remoting::address::reserve;
 use tokio::net::TcpSocket;
 
-/// Reserving a port is retried, because a child process that is being spawned briefly holds a copy of the listening
-/// socket.
+/// A port can stay in use briefly after its server has stopped: if this process is spawning a child just then, the
+/// child holds a copy of the listening socket. So binding the port is retried.
 const MAX_RESERVE_ATTEMPTS: u32 = 100;
 const RESERVE_BACKOFF: Duration = Duration::from_millis(10);
 
+/// `R` is the handle of the running server, which is also called a *role*.
 pub(super) struct Slot<R> {
     running: Option<R>,
     address: SocketAddr,
-    metrics: Option<SocketAddr>,
-    /// Keeps the system from giving the ports of a stopped role to others.
+    metrics_address: Option<SocketAddr>,
+    /// Sockets bound to the stopped server's ports, so that the operating system does not hand the ports to others.
     reserved: Vec<TcpSocket>,
 }
 
 impl<R> Slot<R> {
-    pub(super) fn new(running: R, (address, metrics): (SocketAddr, Option<SocketAddr>)) -> Self {
+    pub(super) fn new(
+        running: R,
+        (address, metrics_address): (SocketAddr, Option<SocketAddr>),
+    ) -> Self {
         Self {
             running: Some(running),
             address,
-            metrics,
+            metrics_address,
             reserved: Vec::new(),
         }
     }
@@ -42,23 +46,24 @@ impl<R> Slot<R> {
         self.address
     }
 
-    pub(super) fn metrics(&self) -> Option<SocketAddr> {
-        self.metrics
+    pub(super) fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_address
     }
 
-    /// The main port and that of the metrics, if the role is stopped.
+    /// Returns (main port, metrics port) if the server is stopped. The metrics port is 0 if there is none.
     pub(super) fn ports_if_stopped(&self) -> Option<(u16, u16)> {
-        let metrics = self.metrics.map_or(0, |address| address.port());
+        let metrics_port = self.metrics_address.map_or(0, |address| address.port());
         self.running
             .is_none()
-            .then_some((self.address.port(), metrics))
+            .then_some((self.address.port(), metrics_port))
     }
 
-    /// Ends the role with `stop` if it runs, and keeps its ports.
+    /// Stops the server with `stop` and reserves its ports. Returns the result of `stop`, or `None` if the server was
+    /// not running.
     pub(super) async fn stop<T>(&mut self, stop: impl AsyncFnOnce(R) -> T) -> Option<T> {
         let stopped = stop(self.running.take()?).await;
-        for address in [self.address].into_iter().chain(self.metrics) {
-            // If another program has taken the port, the next start of the role says so.
+        for address in [self.address].into_iter().chain(self.metrics_address) {
+            // If all attempts fail, another program has taken the port. Restarting the server will report that.
             for _ in 0..MAX_RESERVE_ATTEMPTS {
                 if let Ok(socket) = reserve(address) {
                     self.reserved.push(socket);

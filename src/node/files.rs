@@ -25,15 +25,16 @@ pub(super) enum Readers {
     All,
 }
 
-/// Replaces a file atomically. A full disk is not an error if the file already has this text.
+/// Replaces a file atomically. A write that fails on a full disk counts as a success if the file already contains
+/// `text`.
 ///
 /// `minimq_common::atomic_file` is unsuitable for secrets: it keeps the old content in a backup, and gives the new file
 /// the old permissions.
 pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<(), WriteError> {
     let write = || {
-        let mut name = path.as_os_str().to_owned();
-        name.push(".new");
-        let _ = std::fs::remove_file(&name);
+        let mut temporary_path = path.as_os_str().to_owned();
+        temporary_path.push(".new");
+        let _ = std::fs::remove_file(&temporary_path);
         let mode = match readers {
             Readers::Owner => 0o600,
             Readers::All => 0o644,
@@ -42,19 +43,20 @@ pub(super) fn replace_file(path: &Path, text: &str, readers: Readers) -> Result<
             .write(true)
             .create_new(true)
             .mode(mode)
-            .open(&name)?;
+            .open(&temporary_path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        std::fs::rename(name, path)?;
+        std::fs::rename(temporary_path, path)?;
+        // Sync the parent folder, to make the rename durable.
         File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
     };
     let written = write().map_err(|source| WriteError {
         path: path.into(),
         source,
     });
-    let has_text = || std::fs::read(path).is_ok_and(|bytes| bytes == text.as_bytes());
+    let is_up_to_date = || std::fs::read(path).is_ok_and(|bytes| bytes == text.as_bytes());
     match written {
-        Err(error) if error.lacks_space() && has_text() => Ok(()),
+        Err(error) if error.lacks_space() && is_up_to_date() => Ok(()),
         written => written,
     }
 }

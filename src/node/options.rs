@@ -17,7 +17,7 @@ use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
 use super::key::RotationStep;
 use super::peers::{MAX_PORT, PeerList};
 use crate::filter_servers;
-use crate::key_values::key_and_value;
+use crate::key_values::parse_key_value;
 
 #[derive(Debug, Args)]
 #[command(
@@ -127,7 +127,7 @@ impl Options {
                 .map_err(|error| format!("--apply: cannot read {}: {error}", file.display()))?;
         }
         for pair in &self.set {
-            let (key, _) = key_and_value(pair)?;
+            let (key, _) = parse_key_value(pair)?;
             if find_key::<BrokerConfig>(key).is_none() {
                 return Err(format!(
                     "--set {key}: a broker has no such key. `mqbroker --help-keys` lists its keys"
@@ -148,7 +148,7 @@ impl Options {
             .map(|address| (ACCESS_ADDRESS, address.as_str()));
         self.set
             .iter()
-            .filter_map(|pair| key_and_value(pair).ok())
+            .filter_map(|pair| parse_key_value(pair).ok())
             .chain(advertised)
     }
 

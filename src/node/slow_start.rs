@@ -16,14 +16,15 @@ pub(super) struct SlowStartGuard {
 
 impl SlowStartGuard {
     /// Runs the timer on another thread, because the start blocks the calling one.
-    pub(super) fn watch(folder: &Path) -> Self {
+    pub(super) fn watch(data_folder: &Path) -> Self {
+        // `ticks.next()` blocks for `ANNOUNCE_AFTER`, or returns `None` as soon as `_guard` is dropped.
         let (_guard, mut ticks) = blocking_ticks(ANNOUNCE_AFTER);
-        let folder = folder.to_owned();
+        let data_folder = data_folder.to_owned();
         tokio::task::spawn_blocking(move || {
             if ticks.next().is_some() {
                 ready::announce(format_args!(
                     "not ready: this node is still opening {}. A long log takes time after a crash; otherwise check whether that disk hangs",
-                    folder.display()
+                    data_folder.display()
                 ));
             }
         });

@@ -1,4 +1,5 @@
-//! The allocator of the programs. It is no part of the library, because a program that embeds a cluster chooses its own.
+//! Sets mimalloc as the global allocator of the executables. The library sets none, so that an application that embeds
+//! a cluster can choose its own.
 
 #[cfg(feature = "allocator")]
 #[global_allocator]
@@ -15,6 +16,7 @@ pub(crate) fn release_free_memory_periodically() {
         let started = thread.spawn(|| {
             loop {
                 std::thread::sleep(PERIOD);
+                // The argument is `force`.
                 mimalloc::collect(false);
             }
         });
