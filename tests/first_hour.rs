@@ -274,7 +274,7 @@ async fn subscribe_with_nonsense() -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_mistake_causes_the_documented_sentence() {
     // It reads the log of the whole process.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     let log = Log::capture();

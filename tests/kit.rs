@@ -39,7 +39,7 @@ fn a_condition_that_never_holds_fails_its_test() {
 
 #[test]
 fn a_test_that_lacks_a_tool_fails_where_skips_are_forbidden() {
-    if alone::has_passed_with(&[("MINIMQ_NO_SKIPS", "1")]) {
+    if alone::passed_in_child_with(&[("MINIMQ_NO_SKIPS", "1")]) {
         return;
     }
     assert!(std::panic::catch_unwind(|| minimq_testkit::skip("no such tool")).is_err());
@@ -48,7 +48,7 @@ fn a_test_that_lacks_a_tool_fails_where_skips_are_forbidden() {
 #[test]
 #[should_panic(expected = "failed in its own process")]
 fn a_failure_in_a_process_of_its_own_fails_the_test() {
-    assert!(alone::has_passed(), "the test's own process");
+    assert!(alone::passed_in_child(), "the test's own process");
 }
 
 /// Cargo does not look for test files (`autotests = false`), so it would not notice one that `main.rs` lacks.

@@ -138,7 +138,7 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rust_blocks_run() -> Result<(), Box<dyn std::error::Error>> {
     // It changes the working directory of the process.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return Ok(());
     }
     let cluster = minimq::Cluster::builder().start().await?; // free ports, a temporary folder

@@ -139,7 +139,7 @@ async fn handles_that_are_dropped_on_another_thread_leave_no_task_running() {
 
 async fn leaves_no_task_running(end: impl AsyncFnOnce(Everything)) {
     // The panics of the whole process are counted.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     assert_eq!(panics(), 0);
@@ -190,7 +190,7 @@ async fn a_consumer_that_stops_during_its_first_assignment_keeps_no_queue() {
 #[test]
 fn handles_may_outlive_their_runtime() {
     // The panics of the whole process are counted.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     assert_eq!(panics(), 0);

@@ -46,7 +46,7 @@ fn value(span: &SpanData, key: &str) -> Option<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_of_handlers_and_of_received_messages_have_the_required_attributes() {
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     let spans = Spans::default();

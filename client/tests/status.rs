@@ -101,7 +101,7 @@ async fn events_lead_from_ready_to_stopped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_secret_fails_ready_and_is_logged() {
-    if minimq_testkit::alone::has_passed() {
+    if minimq_testkit::alone::passed_in_child() {
         return;
     }
     let log = tempfile::NamedTempFile::new().unwrap();

@@ -66,7 +66,7 @@ impl Service for Half {
 #[test]
 fn a_request_and_its_answer_allocate_nothing() {
     // The allocations of all threads are counted.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     const AT_ONCE: usize = 500;

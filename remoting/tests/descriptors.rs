@@ -11,7 +11,7 @@ use crate::common::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepting_continues_when_descriptors_are_available_again() {
     // The limit is the whole process's.
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     let (_, server) = serve(Limits::default());

@@ -65,7 +65,7 @@ impl Honest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_peers_use_few_resources_and_others_are_served() {
     // With a heap for each thread, memory that one has freed counts beside what another takes.
-    if alone::has_passed_with(&[("MALLOC_ARENA_MAX", "1")]) {
+    if alone::passed_in_child_with(&[("MALLOC_ARENA_MAX", "1")]) {
         return;
     }
     let limits = Limits {

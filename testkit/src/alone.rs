@@ -7,13 +7,14 @@ use std::process::Command;
 const CHILD_PROCESS_VARIABLE: &str = "MINIMQ_TEST_ALONE";
 
 /// Reruns the calling test in a child process. Returns true in the parent once the child has passed, and panics if it
-/// has failed. Returns false in the child, so an isolated test begins with `if alone::has_passed() { return; }`.
-pub fn has_passed() -> bool {
-    has_passed_with(&[])
+/// has failed. Returns false in the child, which goes on to run the test's body. So an isolated test begins with
+/// `if alone::passed_in_child() { return; }`.
+pub fn passed_in_child() -> bool {
+    passed_in_child_with(&[])
 }
 
-/// As [`has_passed`], with these environment variables in the new process.
-pub fn has_passed_with(variables: &[(&str, &str)]) -> bool {
+/// As `passed_in_child`, with these environment variables in the child process.
+pub fn passed_in_child_with(variables: &[(&str, &str)]) -> bool {
     if std::env::var_os(CHILD_PROCESS_VARIABLE).is_some() {
         return false;
     }

@@ -24,14 +24,16 @@ impl Block {
     fn claim() -> Self {
         // Each process starts its search at a different block, since an earlier process's connections may still be
         // closing.
-        let begin = (std::process::id() % u32::from(BLOCKS)) as u16;
-        let block = (begin..BLOCKS).chain(0..begin).find_map(|number| {
-            let first = MIN_PORT + number * BLOCK_LEN;
-            Some(Self {
-                _claim: UdpSocket::bind(("127.0.0.1", first)).ok()?,
-                unused: first..first + BLOCK_LEN,
-            })
-        });
+        let start_block = (std::process::id() % u32::from(BLOCKS)) as u16;
+        let block = (start_block..BLOCKS)
+            .chain(0..start_block)
+            .find_map(|number| {
+                let first = MIN_PORT + number * BLOCK_LEN;
+                Some(Self {
+                    _claim: UdpSocket::bind(("127.0.0.1", first)).ok()?,
+                    unused: first..first + BLOCK_LEN,
+                })
+            });
         block.expect("a block of ports that no test program has claimed")
     }
 }
@@ -55,7 +57,7 @@ pub fn free(count: u16) -> u16 {
     }
 }
 
-/// A port for a broker, which also listens two ports below its own and one above.
+/// Reserves the ports of a broker and returns its main port. A broker also listens on `port - 2` and `port + 1`.
 pub fn for_broker() -> u16 {
     free(4) + 2
 }
@@ -65,8 +67,9 @@ pub fn unused_address() -> SocketAddr {
     ([127, 0, 0, 1], free(1)).into()
 }
 
-/// Probes a port by binding without listening. A child process that another test is spawning briefly inherits the
-/// socket, and a listening socket would then block the port.
+/// Probes a port by binding without listening. If another test spawns a child process at this moment, the child briefly
+/// inherits the socket. An inherited listening socket would keep the port busy; a socket that is only bound, with
+/// `SO_REUSEADDR`, does not.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

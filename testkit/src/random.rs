@@ -6,6 +6,7 @@ pub struct Random(u64);
 impl Random {
     /// Creates a generator. The same seed always gives the same sequence.
     pub fn new(seed: u64) -> Self {
+        // The multiplication spreads small seeds over all bits. `| 1` avoids the state 0, which xorshift never leaves.
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
@@ -23,7 +24,7 @@ impl Random {
     }
 
     /// Picks a random element. Panics if the slice is empty.
-    pub fn one_of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len())]
+    pub fn one_of<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len())]
     }
 }

@@ -16,7 +16,7 @@ async fn a_place_in_s3_takes_objects_in_parts_and_tells_missing_from_failing() {
         ("AWS_ENDPOINT", &endpoint),
         ("AWS_ENDPOINT_URL_S3", &endpoint),
     ];
-    if alone::has_passed_with(&variables) {
+    if alone::passed_in_child_with(&variables) {
         return;
     }
     let endpoint = std::env::var("AWS_ENDPOINT").unwrap();

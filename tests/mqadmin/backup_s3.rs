@@ -429,7 +429,7 @@ async fn an_archive_deletes_single_objects_and_waits_for_aws_timeout() {
         }
         None
     });
-    if alone::has_passed_with(&[
+    if alone::passed_in_child_with(&[
         ("AWS_ACCESS_KEY_ID", "key"),
         ("AWS_SECRET_ACCESS_KEY", "secret"),
         ("AWS_ALLOW_HTTP", "true"),

@@ -86,14 +86,14 @@ fn three_stores_serve_stop_and_start(limit: u64, queues: i32) {
 
 #[test]
 fn the_stores_of_a_process_share_its_limit() {
-    if !alone::has_passed() {
+    if !alone::passed_in_child() {
         three_stores_serve_stop_and_start(80, 170);
     }
 }
 
 #[test]
 fn mapped_copies_keep_no_full_file_open() {
-    if !alone::has_passed_with(&[("PORTABLE_CALLS", "1")]) {
+    if !alone::passed_in_child_with(&[("PORTABLE_CALLS", "1")]) {
         three_stores_serve_stop_and_start(96, 80);
     }
 }
@@ -104,7 +104,7 @@ mod soak {
     #[test]
     #[ignore = "a soak; .ci/run runs it"]
     fn ten_thousand_queues_and_five_thousand_log_files_need_1024_descriptors() {
-        if !alone::has_passed() {
+        if !alone::passed_in_child() {
             three_stores_serve_stop_and_start(1024, 10_000);
         }
     }
@@ -112,7 +112,7 @@ mod soak {
 
 #[test]
 fn a_file_that_cannot_be_opened_does_not_count_as_damaged() {
-    if alone::has_passed() {
+    if alone::passed_in_child() {
         return;
     }
     limit_files(32);
