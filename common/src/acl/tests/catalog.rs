@@ -84,3 +84,17 @@ fn only_a_withdrawal_may_use_the_reserves_of_the_entry_and_the_catalog() {
             .is_urgent
     );
 }
+
+#[test]
+fn the_debug_output_in_the_stored_digest_of_users_is_stable() {
+    use crate::acl::entry::Decision;
+    use crate::acl::network::Network;
+    use crate::acl::right::Actions;
+
+    let network = Network::parse("10.0.0.0/8").unwrap();
+    let parts = (Decision::Allow, Decision::Deny, Actions::SUB, network);
+    assert_eq!(
+        format!("{parts:?}"),
+        "(Allow, Deny, Actions(2), Network { address: 10.0.0.0, prefix_len: Some(8) })"
+    );
+}
