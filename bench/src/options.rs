@@ -62,9 +62,9 @@ pub enum Mode {
     Ordered(OrderedOptions),
     /// Measures a filter server with a broker.
     Filter(FilterOptions),
-    /// Measures a master with and without a slave, and how fast a new slave has all.
+    /// Measures a master with and without a slave, and how fast a new slave catches up.
     Replication(ReplicationOptions),
-    /// Measures the archive: sends, reading from a folder and from S3, and memory and start as it grows.
+    /// Measures the archive: sends, reading from a folder and from S3, and the broker's memory and startup time as the archive grows.
     Archive(ArchiveOptions),
     /// Measures timed messages: lateness, sends, a burst, and very many that wait.
     Timers(TimersOptions),
@@ -99,7 +99,7 @@ pub struct ProductionOptions {
     /// Where stores are made and removed again.
     #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
     pub(crate) folder: PathBuf,
-    /// Port of the master; it also needs the one above, and the second one below.
+    /// Port of the master. The master also listens on this port plus 1, and minus 2.
     #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
     pub(crate) port: u16,
     /// How often each pair is measured.
@@ -171,7 +171,7 @@ pub struct EchoOptions {
     /// Address to listen on.
     #[arg(long, default_value = "127.0.0.1:10999")]
     pub listen: SocketAddr,
-    /// File the bodies are appended to; removed when it is open.
+    /// The file to which bodies are appended. It is unlinked as soon as it is open.
     #[arg(long)]
     pub file: PathBuf,
     /// Waits for the disk before answering; once for all that was read in one go.
@@ -245,7 +245,7 @@ pub struct NumberedOptions {
     pub(crate) topic: String,
     /// The topic that gets some of them too.
     pub(crate) control_topic: String,
-    /// It gets one in so many.
+    /// The control topic gets every Nth message.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) control_every: u64,
     /// Messages that wait for their answers at one time.
@@ -425,7 +425,7 @@ pub struct PullOptions {
     /// Messages sent before; 0 to pull what is there.
     #[arg(long, default_value_t = 500_000)]
     pub prefill: u64,
-    /// They are sent in batches of so many.
+    /// The batch size of the messages that are sent before.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub batch: u32,
 }
@@ -622,7 +622,7 @@ pub struct ReplicationOptions {
     /// Where stores are made and removed again.
     #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
     pub folder: PathBuf,
-    /// Port of the master; it also needs the one above, and the second one below.
+    /// Port of the master. The master also listens on this port plus 1, and minus 2.
     #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
     pub port: u16,
     /// How often all is measured.

@@ -76,7 +76,7 @@ fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<S
             ),
         )
     })?;
-    Ok(Start::EndsAtConsumerStart(ends))
+    Ok(Start::InitialEndOffsets(ends))
 }
 
 /// Receives messages, with long polling (code 200050).

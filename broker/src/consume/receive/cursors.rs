@@ -108,7 +108,7 @@ impl GroupWorker {
             Start::End => i64::MAX,
             // `ends` has each queue's end when the consumer started. A queue that is not listed was added later, so it
             // is read from its beginning.
-            Start::EndsAtConsumerStart(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
+            Start::InitialEndOffsets(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
         };
         let first = self.readable_offsets(id).start;
         if latest <= first {

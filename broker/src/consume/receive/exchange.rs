@@ -43,7 +43,7 @@ pub(crate) enum Start {
     End,
     /// The end offsets that the queues had when the consumer started, indexed by queue id and capped at the current
     /// ends. Unlike `End`, this does not skip the messages that arrived between the consumer's start and this request.
-    EndsAtConsumerStart(Vec<i64>),
+    InitialEndOffsets(Vec<i64>),
 }
 
 /// The messages delivered for one request.

@@ -12,6 +12,7 @@ pub fn filter(_arguments: TokenStream, function: TokenStream) -> TokenStream {
         function,
         "filter",
         "NAME(&::minimq_filter_sdk::Message::current())",
+        // The name of this empty export tells the server which version of the interface the module uses.
         "#[unsafe(export_name = \"minimq_filter_abi_1\")] extern \"C\" fn minimq_filter_marker() {}",
     )
 }
@@ -20,10 +21,14 @@ pub fn filter(_arguments: TokenStream, function: TokenStream) -> TokenStream {
 /// implements `Display`.
 #[proc_macro_attribute]
 pub fn init(_arguments: TokenStream, function: TokenStream) -> TokenStream {
+    // `false` becomes the return value 0, which means success.
     export(function, "init", "NAME().map(|()| false)", "")
 }
 
-fn export(function: TokenStream, export: &str, call: &str, more: &str) -> TokenStream {
+/// Returns `function`, followed by a WebAssembly export called `export` and by the source text `extra_items`. The export
+/// evaluates `call`, in which `NAME` stands for the function. It returns 1 for true, 0 for false, and a negative number
+/// for an error.
+fn export(function: TokenStream, export: &str, call: &str, extra_items: &str) -> TokenStream {
     let mut names = function
         .clone()
         .into_iter()
@@ -42,7 +47,7 @@ fn export(function: TokenStream, export: &str, call: &str, more: &str) -> TokenS
                 ::minimq_filter_sdk::report_panics();
                 ::minimq_filter_sdk::internal::Returned({call}).into_code()
             }}
-            {more}
+            {extra_items}
         }};"
     );
     let exports: TokenStream = exports.parse().unwrap_or_default();
