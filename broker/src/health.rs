@@ -2,6 +2,11 @@
 //! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported. A broker *set* is a master
 //! and its slaves, which are its *members*. The *catalog* is the cluster-wide metadata, and the *journal* is this
 //! broker's own metadata, kept in the commit log.
+//!
+//! Startup needs an exception. A deployment may start members one at a time, each when the previous one is ready. But
+//! the first member may be unable to store messages without the others: if that made it unready, they would never be
+//! started. So until this broker has been able to store messages once (`has_worked`), problems caused by absent members
+//! are only `Degraded`.
 
 use std::sync::atomic::Ordering;
 
@@ -19,7 +24,8 @@ use crate::ha::{MachineFault, duplicate_master_message};
 use crate::services::Broker;
 
 impl Broker {
-    /// Collects all current problems of this broker.
+    /// Collects all current problems of this broker. Most checks return an optional reason; `problems.add` ignores
+    /// `None`.
     pub(crate) fn check_health(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         // Return early if the disk hangs, because the other checks would block on it.
@@ -49,9 +55,9 @@ impl Broker {
 
         let is_healthy = problems.problems.is_empty();
         self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
-        // The only problem so far that leaves the broker ready is that it waits for other members to start (see
-        // `impact_of_absent_members`). Their absence can make the next checks fail too, so those must then leave it
-        // ready as well.
+        // Each problem above is `NotReady`, unless the exception for startup applies. So a broker that has a problem
+        // and is still ready is waiting for other members to start. Their absence can make the next checks fail too, so
+        // the exception extends to those.
         let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,
@@ -228,8 +234,8 @@ impl Broker {
         Some(Problem::new(impact, Kind::Elections, reason))
     }
 
-    /// The impact of a problem that is caused by absent members. A deployment may start members one at a time, each
-    /// when the previous one is ready. So their absence makes this broker unready only after it has been healthy once.
+    /// The impact of a problem that is caused by absent members. At startup it leaves this broker ready, so that the
+    /// deployment goes on to start them.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady
