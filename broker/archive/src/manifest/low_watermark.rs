@@ -20,7 +20,9 @@ impl LowWatermark {
     /// offset 0 holds a metadata record of the broker.
     pub const LOWEST: i64 = 1;
 
-    /// Splits the low watermark into one or more parts, each with at most `max_queues` queues.
+    /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because the broker stores
+    /// it in metadata records of limited size. Every part has the same `below` and `before_ms`, so merging the parts
+    /// with `raise` gives the original.
     #[must_use]
     pub fn split(&self, max_queues: usize) -> Vec<Self> {
         let part = |first_offsets: &[(i32, i64)]| Self {

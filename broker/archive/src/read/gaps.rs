@@ -2,6 +2,11 @@
 //!
 //! A topic is archived as a list of segments, each covering a range of the commit log. A missing message either lies in
 //! a gap that no segment covers, or lies within a segment that omitted it as corrupt.
+//!
+//! A segment's index records where each queue has ended so far, even a queue without messages in that segment. For
+//! example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C, which
+//! starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap is
+//! after A.
 
 use std::io;
 
@@ -12,7 +17,8 @@ use super::{Reader, Topic};
 pub enum Gap {
     /// Before the queue's first archived message.
     AtStart,
-    /// After the segment that ends at this log offset.
+    /// After the segment that has the queue's last message before the gap. The value is the log offset at which that
+    /// segment ends.
     After(i64),
 }
 
@@ -24,8 +30,8 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
-        // Search from segment 0 for the first segment in which the queue ends after `offset`. If the queue's range in
-        // that segment starts at or before `offset`, the segment covers it.
+        // `first_ending_after` returns the position in the list and the index of the first segment (from number 0 on)
+        // in which the queue ends after `offset`. Only that segment can cover the offset.
         let next_segment = match self.first_ending_after(topic, 0, queue_id, offset).await? {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
                 return Ok(None);
@@ -36,9 +42,8 @@ impl Reader {
         let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
-        // The gap follows the segment with the queue's last message before `offset`. `previous` may have no message of
-        // this queue, but its index still records where the queue ended. Take the last message's offset from there,
-        // then search for the segment that holds it.
+        // Get the queue's last offset before the gap from the previous segment's index, then find the segment that
+        // holds that message.
         let last_before_gap = self
             .loader
             .open(topic.name, previous)

@@ -97,7 +97,7 @@ impl TemporaryFile {
             .map_err(explain_missing_folder)
     }
 
-    /// Gives the file its final name. `IfExists::Keep` uses a hard link, which, unlike a rename, fails if that name
+    /// Gives the file its final name. `IfExists::Fail` uses a hard link, which, unlike a rename, fails if that name
     /// exists.
     fn publish(&self, if_exists: IfExists) -> io::Result<()> {
         if if_exists == IfExists::Fail {

@@ -1,6 +1,13 @@
 //! A cursor over the records of one archive segment: a stored object with one topic's records from a range of the
-//! commit log, in compressed blocks. A scan merges several such cursors, since segments may overlap. The cursor reads
-//! one queue at a time, and keeps one decompressed block in memory.
+//! commit log, in compressed blocks. The cursor reads one queue at a time, and keeps one decompressed block in memory.
+//!
+//! Segments may overlap, so a scan merges several cursors. It calls `select` on each, and then repeats:
+//!
+//! 1. While `next_block` offers a block, `load` it. These are separate calls so that the scan can skip a block, such as
+//!    one outside its time range, without reading it.
+//! 2. `peek` at all cursors, and take the record with the lowest log offset.
+//! 3. Pass that record to `skip_if_equal` of every cursor. This advances the cursor that it came from, and all that
+//!    have a duplicate.
 
 use std::io;
 use std::ops::Range;
@@ -58,8 +65,8 @@ impl SegmentCursor {
         self.block = None;
     }
 
-    /// Advances to the next selected block, which the caller must then `load`. `None` while the current block has
-    /// records left, after a read error, or at the end.
+    /// Advances to the next selected block, which is skipped unless the caller passes it to `load`. `None` while the
+    /// current block has records left, after a read error, or at the end.
     pub(super) fn next_block(&mut self) -> Option<BlockInfo> {
         if self.has_failed || self.peek().is_some() {
             return None;
@@ -69,6 +76,8 @@ impl SegmentCursor {
             .map(|number| self.index.blocks[number])
     }
 
+    /// Reads a block, and moves to its first selected record. A failed read ends the cursor; a block that cannot be
+    /// decompressed does not.
     pub(super) async fn load(&mut self, info: &BlockInfo) -> io::Result<()> {
         let compressed = self.chunks.read(info.range()).await;
         let compressed = compressed.inspect_err(|_| self.has_failed = true)?;
@@ -81,6 +90,7 @@ impl SegmentCursor {
         Ok(())
     }
 
+    /// The offsets and store time of the next selected record. `None` if no loaded block has one.
     pub(super) fn peek(&self) -> Option<Entry> {
         let entry = *self
             .block
