@@ -1,9 +1,13 @@
 //! Detects holes in the archive, the long-term storage to which the broker copies a topic's messages in segments. Each
 //! segment covers a range of the commit log and is read in blocks.
 //!
-//! A *gap* is a range of queue offsets that is in no segment. The broker records messages that it knows to be lost,
-//! either with their offsets or only as a count ("unlocated losses"). A *hole* is a gap that no recorded loss explains.
-//! Readers skip recorded losses, but get an error at a hole, so that no message is skipped silently.
+//! A *gap* is a range of queue offsets that is in no segment. Some gaps are expected: the broker records the messages
+//! that it knows to be lost, for example because they were corrupt. Readers skip those. A *hole* is a gap that no
+//! recorded loss explains. Readers get an error there, so that no message is skipped silently.
+//!
+//! Losses are normally recorded with their queue offsets, which makes the distinction exact. Release 0.1.3 records only
+//! their count (*unlocated* losses). For such a topic, `exceeds_recorded_losses` has to judge a gap by its position and
+//! size.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,7 +69,7 @@ impl ArchiveReads {
         Ok(block)
     }
 
-    /// Checks an offset that the archive should have, and updates [`Self::holes`].
+    /// Returns whether there is a hole at an offset that the archive should have, and updates [`Self::holes`].
     pub(crate) async fn check_and_record_hole(
         &self,
         topic: &str,
@@ -116,16 +120,18 @@ impl ArchiveReads {
             .is_some())
     }
 
-    /// For a topic with losses that were recorded only as a count, without offsets: whether `position` lies in a gap
-    /// that those losses cannot explain.
+    /// For a topic with unlocated losses: whether `position` lies in a gap that they cannot explain.
+    ///
+    /// Two facts are known about those losses: their number, and that they lie below the commit log offset `skipped_to`
+    /// (0 if it was not recorded). So a gap is a hole if it begins at or after that offset, or has more messages than
+    /// that number.
     async fn exceeds_recorded_losses(
         &self,
         topic: Topic<'_>,
         entry: &ArchivedTopic,
         position: Hole,
     ) -> io::Result<bool> {
-        // All recorded losses lie below the commit log offset `skipped_to`, which is 0 if it was not recorded. If the
-        // last segment ends before that offset, any gap may be one of those losses, so report no hole.
+        // No segment reaches `skipped_to`, so any gap may be one of the losses.
         if topic
             .segments
             .last()
@@ -139,7 +145,7 @@ impl ArchiveReads {
             .await?
         {
             None => Ok(false),
-            // The gap begins after all recorded losses.
+            // `skipped_to` is recorded, and the gap begins at or after it.
             Some(Gap::After(segment_end)) if (1..=segment_end).contains(&entry.skipped_to) => {
                 Ok(true)
             }
