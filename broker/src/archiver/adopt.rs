@@ -7,7 +7,15 @@
 //! its *journal*, its replicated metadata log.
 //!
 //! Adoption repairs those lists to match the stored objects, and rewrites the marker. A previous owner then finds a
-//! different id there, and becomes read-only.
+//! different id there, and becomes read-only. If the marker was not this broker's before, the adoption is a *takeover*.
+//!
+//! A list and the objects can differ in three ways:
+//!
+//! * A *found* segment is stored but not listed, and fits into the list. It is added.
+//! * A *missing* segment is listed, but its object is gone. Its messages are recovered from other objects or from the
+//!   commit log, or else recorded as lost.
+//! * An *abandoned* segment was uploaded by the previous owner, and ends beyond the repaired list. It is only noted in
+//!   the manifest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +33,7 @@ use super::marker::{MARKER, encode_marker, new_owner_id};
 use super::relist::Repair;
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// Limits a manifest's list of abandoned segments: those that a previous owner uploaded beyond the end of this broker's
-/// segment list.
+/// Limits a manifest's list of abandoned segments.
 const MAX_ABANDONED: usize = 10_000;
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -51,8 +58,8 @@ impl Archiver {
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
-        // The journal knows no segments, and the objects reach beyond this commit log, so another log has produced
-        // them.
+        // The journal has no record of ever owning this archive, and the objects reach beyond this commit log, so
+        // another log has produced them.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
                 "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker --restore-archive` with \
@@ -98,6 +105,8 @@ impl Archiver {
         // overlap listed segments. Then upload again what the commit log still has. Record the rest as lost.
         for (topic, missing_segments) in missing_by_topic {
             if self.is_in_use(&topic) {
+                // A loss of journal data may have erased at which offset each queue starts in the archive. The manifest
+                // still has that.
                 let cached = self.load_manifest(&mut manifests, &topic).await?;
                 self.find_unknown_starts(&topic, &cached.manifest).await?;
             }
@@ -175,7 +184,10 @@ impl Archiver {
         Ok(abandoned.count() as i64)
     }
 
-    /// Refuses a repair that would lose messages by a mistake in the settings.
+    /// Refuses a repair that would lose messages by a mistake in the settings:
+    ///
+    /// * Irreplaceable segments are missing, and so is the marker. `archiveLocation` may just point to the wrong place.
+    /// * Segments were found for a topic without a retention time for the archive, so they would expire at once.
     fn check_repair(&self, repair: &Repair, has_marker: bool) -> Result<(), Refusal> {
         let topic = &repair.topic;
         let tables = self.log.tables();

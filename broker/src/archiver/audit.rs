@@ -2,6 +2,9 @@
 //! object) for each topic. The audit compares the segment list in the broker's metadata with the stored objects, and
 //! repairs what it can without declaring any message lost. It runs when the broker becomes master, when a new fault is
 //! detected, and often enough that a lost recent segment can still be rebuilt from the commit log.
+//!
+//! A *fault* is a missing or corrupt segment, or a *hole*: queue offsets that should be archived, but are in no
+//! segment. `check_owner` reads the archive's owner id, and fails unless this broker's set owns the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,8 +91,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// The audit for a broker with no archived topic. It only looks for manifests of deleted topics, and does not
-    /// report failures.
+    /// The audit for a broker with no archived topic. Topics that were archived and then deleted may have left
+    /// manifests behind, so it lists the objects once to find those. A failure is retried, but not reported.
     pub(super) async fn audit_without_archived_topics(&self, audit: &mut Audit) {
         audit.next_due = None;
         // `Marked`: this broker has written its owner id to the archive.
@@ -114,8 +117,11 @@ impl Archiver {
         }
     }
 
-    /// Records the topics that this broker does not have, and of which the archive has only a manifest. A topic that
-    /// still has segments is left alone: the store may come from a backup taken before the topic was created.
+    /// Records the topics that this broker does not have, and of which the archive has only a manifest. If such a topic
+    /// was deleted during an outage of the archive, its manifest does not say so yet, and the expiry task updates it.
+    ///
+    /// A topic that still has segments is left alone: the store may come from a backup taken before the topic was
+    /// created.
     fn record_stray_manifests(&self, topics: &BTreeMap<String, Vec<Segment>>) {
         for (topic, objects) in topics {
             if objects.is_empty() && !self.log.tables().topics.contains(topic) {

@@ -44,10 +44,11 @@ impl Archiver {
                 self.retain_job_errors(Job::Expiry, |_| false);
                 self.retain_job_errors(Job::Deletion, |_| false);
             } else if self.state.lock().last_failure.is_none() {
-                // The order matters. Deleting an object also erases the segment from the journal, so the manifest must
-                // record its retirement first. `expire` saves the manifests, and only segments collected before that
-                // are deleted.
+                // The order matters. Deleting an object also erases the last trace of its segment from the journal, so
+                // the manifest must record the retirement first. Hence the retired segments are collected before
+                // `expire` saves the manifests, and only those are deleted.
                 self.collect_deletion_batches(&mut deletions);
+                // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
                 self.expire().await;
                 self.delete_objects(&mut deletions).await;
@@ -100,8 +101,9 @@ impl Archiver {
             &segments,
             self.log.tables().low_watermarks.log_offset(topic),
         );
-        // Maps a segment's end log offset to the time for which all segments up to it have been expired. Drop the
-        // entries of segments that were retired or recovered.
+        // Maps a segment's end log offset to the time for which all segments up to it have been expired. For example,
+        // with {100: 25 h, 300: 2 h} and a grace period of 24 h, the result is 100. First drop the entries of segments
+        // that were retired or recovered.
         let expired_for = &mut cached.manifest.expired;
         expired_for.retain(|end, _| {
             expired
@@ -152,6 +154,7 @@ impl Archiver {
                 .low_watermarks
                 .get(&topic)
                 .unwrap_or_default();
+            // An offset of 0 would mean "no watermark". `LOWEST` is valid, and hides no message.
             low_watermark.below = low_watermark.below.max(LowWatermark::LOWEST);
             write_edits(&mut writer, &topic, [ArchiveEdit::Purged(low_watermark)])?;
         }

@@ -66,10 +66,18 @@ impl RetentionHold {
         }
     }
 
-    /// Recomputes the offset to retain, and passes it to the log. `expects_journal`: this broker replicates a master
-    /// that writes a journal.
+    /// Recomputes the offset from which the log is retained. Called periodically.
+    ///
+    /// 1. Works out the offset that the archive needs: normally that of the oldest message in any backlog.
+    /// 2. Moves `retain_from` there: down at once, but up only through `pending_raise`.
+    /// 3. With `archiveWhenDiskFull=DROP`, lets the oldest file go anyway if the archive is failing and the disk is
+    ///    full.
+    /// 4. Passes the result to the log.
+    ///
+    /// `expects_journal` is true on a slave whose master writes a journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
-        // If the store was restored from a backup, keep trying to record that in the journal. `Ok(true)` means done.
+        // A store restored from a backup may share its archive with the broker that was backed up. Keep trying to
+        // record the restore in the journal, so that all replicas know of it. `Ok(true)` means done.
         if let Some(end) = self.restored_end
             && self
                 .archiver
@@ -143,7 +151,8 @@ impl RetentionHold {
         }
     }
 
-    /// Lowers `retain_from` at once, or schedules a raise.
+    /// Lowers `retain_from` to `needed` at once, or schedules a raise. A raise that is already pending is kept, unless
+    /// it goes beyond `needed`.
     fn move_towards(&mut self, needed: i64) {
         self.retain_from = self.retain_from.min(needed);
         self.pending_raise.take_if(|(from, _)| *from > needed);
@@ -176,6 +185,7 @@ impl Archiver {
                 // master.
                 needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
             }
+            // Skip a topic that is archived neither according to the journal nor by this broker's settings.
             if self
                 .recorded_hours(&topic)
                 .or_else(|| self.long_retention_hours(&topic))
@@ -222,9 +232,10 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // If the topic no longer needs the archive, record 0 only if its `reserve.time` attribute is at least the
-        // recorded time. Otherwise the journal is the only place that states the retention, and a future master with a
-        // shorter log retention needs it.
+        // A topic whose retention exceeds this broker's log retention gets that retention recorded. Any other topic
+        // needs no archive here, which would be recorded as 0. But 0 erases the recorded time, and a future master with
+        // a shorter log retention still needs to know it. So record 0 only if the topic's own `reserve.time` attribute
+        // states at least that time.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
@@ -262,7 +273,8 @@ impl Archiver {
         Some(first.from.max(start))
     }
 
-    /// Records and returns whether retaining the log from `from` keeps the cleaner from deleting a file.
+    /// Returns whether retaining the log from `from` keeps the cleaner from deleting a file. Also records since when
+    /// the cleaner has waited at this offset, because a long wait is reported as a health problem.
     fn update_cleaner_blocked(&self, from: i64) -> bool {
         let is_blocked = self
             .log

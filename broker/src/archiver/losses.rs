@@ -7,6 +7,11 @@
 //! - A topic's *entry* is its segment list and losses. It is kept in the *journal*, the broker's replicated metadata
 //!   log.
 //! - A topic's *manifest* is its metadata as stored in the archive itself. It may be older than the entry.
+//! - An *unlocated* loss is included in the entry's total of lost messages, but its offsets are not recorded (release
+//!   0.1.3 records only a count). Readers also skip a gap that such a loss may explain.
+//!
+//! `record_as_lost` serves the operator's request. `find_unknown_starts` is a separate repair, after journal records
+//! were lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,8 +49,9 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
 
 /// The offsets recorded as lost that a rediscovered segment brings back.
 ///
-/// A segment may itself lack some offsets of its range. If it has no more messages than the range has offsets that are
-/// not lost, it brings nothing back.
+/// A segment may itself lack some offsets of its range, so covering a lost offset does not prove that it has the
+/// message. Its message count decides. For example, if it covers 0..100, of which 10 are recorded as lost, and has only
+/// 90 messages, it brings nothing back.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -101,6 +107,7 @@ impl Archiver {
                 let offset = self
                     .start_from_manifest(topic, queue_id, manifest)
                     .min(offsets.end);
+                // `Hole` serves as a plain position here. Whether it is a real hole is checked below.
                 starts.push(Hole { queue_id, offset });
             }
         }
@@ -128,13 +135,18 @@ impl Archiver {
         Ok(())
     }
 
-    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, either
-    /// nothing of it was archived, or it was archived only after the manifest was written.
+    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, there are
+    /// two possibilities:
+    ///
+    /// - None of the messages that have left the local log were archived. The queue starts with its local messages.
+    /// - They were archived after the manifest was written. Unless that can be ruled out, the result is the earliest
+    ///   possible start: the low watermark, below which messages have expired or were purged.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
             return offsets.start.max(low_watermark);
         }
+        // The log offset up to which the manifest describes the archive.
         let manifest_end = manifest
             .boundary_segments
             .last()
@@ -149,8 +161,7 @@ impl Archiver {
             0 => log_start,
             end => end.min(log_start),
         };
-        // If the manifest already covered that part of the log, it would list the queue had any of those messages been
-        // archived. So the queue starts with its local messages. Otherwise assume the earliest possible start.
+        // The manifest covers that part of the log, so it would list the queue had any of those messages been archived.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -195,8 +206,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. Gaps that readers already skip may be included in `entry.lost`, since some
-        // earlier losses were counted without their offsets ("unlocated"). Add only the excess over those.
+        // Messages in holes are new losses. Those in gaps that readers already skip may be unlocated losses, which
+        // `entry.lost` includes. To avoid counting them twice, add only the excess.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write the edits only if the topic still exists and its segments are unchanged.
@@ -250,7 +261,8 @@ impl Archiver {
         Ok(tally)
     }
 
-    /// Adds `gaps`, whose messages lay below the log offset `log_end`, to `tally`.
+    /// Adds `gaps`, whose messages lay below the log offset `log_end`, to `tally`. Counts only offsets that are not yet
+    /// recorded as lost. A check of each gap's first offset tells whether it is a hole (`true`), or readers skip it.
     async fn tally_gaps(
         &self,
         topic: &str,
@@ -293,8 +305,7 @@ struct GapTally {
     ranges: Vec<QueueRange>,
     /// The number of offsets at which readers get an error.
     in_holes: i64,
-    /// The number of offsets that readers skip already. An earlier loss that was recorded without offsets may include
-    /// them.
+    /// The number of offsets that readers skip although they are not recorded as lost, as with unlocated losses.
     skipped: i64,
     /// All missing messages were below this log offset.
     log_end: i64,

@@ -2,6 +2,10 @@
 //! archive holds messages in objects called *segments*. A *manifest* is an object with the topic's settings, low
 //! watermark and lost offsets, so that the topic can be restored from the archive alone.
 //!
+//! An update has two steps: `load_manifest` reads the object into a cache, and `save_manifest` refreshes it from the
+//! tables and writes it back if it differs. The background expiry task does this regularly, and `persist_removal` at
+//! once.
+//!
 //! Only the archive's *owner* may write to it: the master whose id is in the archive's *marker* object.
 
 use std::collections::BTreeMap;
@@ -90,8 +94,9 @@ impl Archiver {
             .map_err(timed_out)?
     }
 
-    /// Loads the *stray* manifests, of which the topic was deleted. Those that do not record the deletion yet stay in
-    /// the cache, where the expiry task finds and updates them.
+    /// Loads the *stray* manifests that the periodic audit of the archive has found: those of deleted topics without
+    /// segments. If the archive was down during the deletion, such a manifest still has the topic's settings. It then
+    /// stays in the cache, where the expiry task finds it and records the deletion.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -170,6 +175,7 @@ impl Archiver {
         manifest.low_watermark = tables.low_watermarks.get(topic).unwrap_or_default();
         manifest.settings = tables.topics.entry(topic);
         let entry = self.entry(topic);
+        // If it is unknown how far purges have reached, treat everything below the low watermark as purged.
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());

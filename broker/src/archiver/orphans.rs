@@ -50,6 +50,8 @@ impl Archiver {
         let listed_names = self.listed_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
+            // Deleting by an outdated segment list would destroy segments that are in use. So check that the archive
+            // still belongs to this broker, and that no other master has replaced it.
             self.check_owner().await?;
             self.confirm_leading().await?;
         }
@@ -118,13 +120,16 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        // Bring an in-memory copy of the topic's manifest up to date. Its `gone_below` is the log offset below which
-        // all messages are permanently removed.
+        // A segment holds a topic's messages from the commit log offsets `from..to`. It is an orphan in two cases.
+        // First, if it ends at or below the manifest's `gone_below`: such segments are gone for good, even if their
+        // objects exist. The manifest is brought up to date in memory only.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {
             return Ok(());
         }
+        // Second, if listed segments have all messages that its index (`description`) names. Messages that an operator
+        // has purged need no copy, because a purge, unlike expiry, cannot be undone.
         let description = self.describe(topic, &segment).await?;
         let description = description
             .ok_or_else(|| Refusal::error("it is damaged, incomplete, or of a later release"))?;

@@ -46,6 +46,9 @@ impl Archiver {
         }
         let mut recovery = ArchiveRecovery::default();
         recovery.hours = self.retention_hours(topic);
+        // `entry` is the broker's own record of the topic's archive. It lists the segments in log order, including the
+        // expired ones that are in their grace period. Without a segment or a low watermark, there is nothing to
+        // recover.
         let entry = self.entry(topic);
         if let Some((oldest, watermark)) = entry
             .segments
@@ -99,8 +102,9 @@ impl Archiver {
         Ok(recovery)
     }
 
-    /// The low watermark, not above the `current` one, that hides only messages that are purged, in no listed segment,
-    /// or older than `since_ms`.
+    /// Computes how far the `current` low watermark can be lowered, without changing anything. Messages stay hidden if
+    /// they are purged, are in none of `entry`'s segments, or were stored before `since_ms`. A `since_ms` of 0 sets no
+    /// age limit.
     async fn lowest_watermark(
         &self,
         name: &str,
@@ -190,8 +194,11 @@ impl Archiver {
         .await
     }
 
-    /// Passes the topic's current settings to `change`, and stores the result, if any, with a retention time of
-    /// `hours`.
+    /// Sets a topic's retention time to `hours`, normally in two places: the topic's attribute `reserve.time`, and the
+    /// archive table, the broker's record of what it archives.
+    ///
+    /// `change` gets the topic's current settings, or `None` if the topic does not exist. It returns the settings to
+    /// store, or `None` to write nothing.
     pub(super) fn write_topic(
         &self,
         topic: &str,

@@ -19,7 +19,9 @@ use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Fills the gaps between a topic's segments, and replaces the `lost` segments. The caller must hold `write_lock`.
+    /// Walks a topic's segments in log order. For each, first archives the topic's messages in the log range that is
+    /// uncovered before it. Then rebuilds the segment itself if it is in `lost` (listed, but missing or corrupt in the
+    /// storage), or no longer fits its new predecessor. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,
@@ -64,6 +66,8 @@ impl Archiver {
                 }
                 None => false,
             };
+            // A replacement must have all unexpired messages of the segment, so the log must still have that whole
+            // range.
             let log_range = segment.from.max(low_watermark)..segment.to;
             if (is_stale || lost.contains(segment))
                 && rebuildable.start <= log_range.start
@@ -78,9 +82,14 @@ impl Archiver {
         Ok(())
     }
 
-    /// Builds and uploads one segment from the start of `log_range`, and adds it to the topic's entry. A replacement
-    /// for `replaced` is accepted only if it reaches the same end and has no corrupt record. Returns `None` if nothing
-    /// was added.
+    /// Builds and uploads one segment from the start of `log_range`, and adds it to the topic's entry.
+    ///
+    /// - With `replaced` as `None`, the segment fills a gap. It has the usual size limit, and so may cover only a part
+    ///   of the range.
+    /// - Otherwise it takes the place of `replaced`. It has no size limit, and is accepted only if it reaches the same
+    ///   end and has no corrupt record.
+    ///
+    /// Returns `None` if nothing was added.
     async fn rebuild_segment(
         self: &Arc<Self>,
         topic: &str,
@@ -117,8 +126,8 @@ impl Archiver {
             {
                 return Ok(None);
             }
-            // List the new segment, retire the replaced one (schedule its deletion), and update the record of lost
-            // messages.
+            // List the new segment, and retire the replaced one (schedule its deletion). Offsets in the new segment are
+            // taken off the list of lost messages (`Regained`), and those of its corrupt records are added to it.
             let mut entry = archiver.entry(&topic);
             let no_longer_lost = lost_among(&entry.losses, &built.queues);
             let total_lost =

@@ -7,6 +7,9 @@
 //! list, and *retired* if it was removed from there and awaits deletion. The journal also records *losses*: messages
 //! that no segment has, some by their queue offsets and some only as a count. They are *regained* if a segment with
 //! them turns up.
+//!
+//! `list_objects` lists the storage, `plan_repair` compares one topic's objects with its list, and `write_repair`
+//! writes the result to the journal, unless the list has changed meanwhile.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -40,7 +43,8 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// How many more messages in `found` may be among the losses that were recorded only as a count.
+    /// The number of messages in found segments that lie in the part of the log with losses, but match no recorded
+    /// offsets. They are deducted from the losses that were recorded only as a count, as far as those go.
     maybe_regained: i64,
 }
 
@@ -118,8 +122,8 @@ impl Archiver {
     }
 
     /// Chooses the unlisted objects that fill a gap in the list, both by log offsets and by queue offsets. The others
-    /// come from repeated uploads, from a deleted topic with the same name, or from the broker of whose backup this
-    /// store is a restore.
+    /// must stay unlisted. They come from repeated uploads, from a deleted topic with the same name or, if this store
+    /// was restored from a backup, from the original broker.
     pub(super) async fn plan_repair(
         self: &Arc<Self>,
         topic: &str,
@@ -181,7 +185,9 @@ impl Archiver {
     }
 
     /// Whether a candidate's queue offsets fit between those of its neighbours: the `kept` segments, the ones already
-    /// found, and the local log.
+    /// found, and the local log. For example, if a queue ends at offset 100 in the previous segment and resumes at 200,
+    /// the candidate may have only offsets in `100..200` of that queue. `was_recorded_lost` says that the candidate
+    /// begins in the part of the log with recorded losses.
     async fn fits_into_list(
         self: &Arc<Self>,
         candidate: &Description,
@@ -216,9 +222,10 @@ impl Archiver {
             .await?;
         widen_ranges(&mut later_offsets, local);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
-        // Rule out a segment of a deleted topic with the same name. That risk is greatest for a candidate that would
-        // become the first segment, so each of its queues must end exactly where the later offsets begin. After a
-        // listed segment or within a recorded loss, its queues only have to exist later on.
+        // A segment of a deleted topic with the same name may fit by chance. That risk is greatest for a candidate that
+        // would become the first segment, so each of its queues must end exactly where the later offsets begin. After a
+        // listed segment or within a recorded loss, its queues only have to exist later on. The test is waived if the
+        // journal has lost the list altogether.
         let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {

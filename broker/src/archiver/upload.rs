@@ -160,8 +160,9 @@ impl Archiver {
         self.with_timeout(PART_TIMEOUT, upload.finish()).await
     }
 
-    /// Adds an uploaded segment to the journal's list. Returns `false` if the topic's archived end has moved meanwhile,
-    /// or the topic may have been deleted.
+    /// Adds an uploaded segment to the journal's list. The segment was built and uploaded without the journal's lock,
+    /// so it may no longer fit. Returns `false`, and lists nothing, if the topic's archived end has moved meanwhile, or
+    /// the topic may have been deleted.
     fn commit_segment(&self, topic: &str, built: BuiltSegment) -> Result<bool, Refusal> {
         let mut writer = self.log.writer()?;
         let start = PhysicalOffset(built.log_range.start);
@@ -188,8 +189,12 @@ impl Archiver {
     }
 
     /// The low watermark (first readable offsets) to set when archiving of a topic resumes, or `None` if none is
-    /// needed. Messages that arrived while archiving was off may have expired with the log. That leaves a gap before
-    /// the new segment, which readers would report as missing data unless the watermark moves past it.
+    /// needed.
+    ///
+    /// For example, a queue was archived up to offset 100, archiving was turned off, and those messages expired. The
+    /// messages 100..500 then expired with the log. When archiving resumes, the new segment starts at 500. A queue has
+    /// only one range of archived offsets, which would now span the gap, and readers would report missing data. Raising
+    /// the watermark to 500 hides the gap.
     fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
         let watermark = self.log.tables().low_watermarks.get(topic)?;
         let entry = self.entry(topic);

@@ -53,8 +53,10 @@ impl Archiver {
             let (verified, unverified) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
-            // The queue offsets that the segments so far cover. A hole lies between their end and the next segment's
-            // start.
+            // For each queue, `covered` ends at the queue offset at which the next segment should start. If it ends at
+            // 100 and that segment starts at 120, then 100..120 is a hole, unless it is recorded as lost. It begins at
+            // each queue's first archived offset or, on a later page, after the last segment that earlier pages have
+            // verified.
             let mut covered = self.archive_starts(&topic);
             if let Some(last) = verified.last() {
                 advance_past(
@@ -127,7 +129,9 @@ impl Archiver {
         Ok(queues)
     }
 
-    /// The fault for the first hole between two adjacent segments. An unreadable segment is reported separately.
+    /// The fault for the first hole between the queue offsets `earlier` and `later`. A gap between them is only a
+    /// candidate: `check_and_record_hole` decides whether it is a hole, and remembers it for `corruption_problem`. An
+    /// unreadable segment is reported separately.
     async fn first_hole(
         &self,
         topic: &str,
@@ -171,8 +175,11 @@ impl Archiver {
         }
     }
 
-    /// Confirms that this broker is still master, and so has the current segment list, by replicating a metadata record
-    /// that changes nothing. If the broker was replaced without knowing it, its slaves do not acknowledge the record.
+    /// Confirms that this broker is still master, and so has the current segment list. Verification does not need this;
+    /// commands that change the archive do, such as the removal of unlisted objects.
+    ///
+    /// It replicates a metadata record that changes nothing. If the broker was replaced without knowing it, its slaves
+    /// do not acknowledge the record.
     pub(super) async fn confirm_leading(self: &Arc<Self>) -> Result<(), Refusal> {
         self.run_blocking(|archiver| {
             let mut writer = archiver.log.writer()?;

@@ -3,10 +3,24 @@
 //! topic's settings and list of segments. The commit log and the queues are advanced, so that new messages get offsets
 //! after the archived ones.
 //!
-//! A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`. A *retired* segment
-//! has left the journal's list, and awaits deletion. A *manifest* is a topic's metadata object. It records *losses*
-//! (queue offsets whose messages are known to be lost) and the *low watermark*, below which messages have expired or
-//! were purged. Expired messages stay recoverable for a grace period; those below the *purge watermark* do not.
+//! The steps of `Archiver::restore` are:
+//!
+//! 1. Make a `RestorePlan` for each topic of the `Inventory` (what was found in the archive). This changes nothing.
+//! 2. Become the archive's owner.
+//! 3. Write each topic's settings and segment list to the journal, and advance its queues.
+//! 4. Pad the commit log, and make the store durable.
+//! 5. Update the manifests.
+//!
+//! Terms:
+//!
+//! - A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`.
+//! - A topic's *entry* is what the journal knows about its archive. It *lists* the segments that readers use.
+//!   A *retired* segment has left that list, and awaits deletion.
+//! - A topic's *manifest* is its metadata in the archive itself. A store from a backup may have an entry too, so step 3
+//!   merges the two.
+//! - *Losses* are queue offsets whose messages are known to be lost.
+//! - Messages below the *low watermark* have expired or were purged. Expired messages stay recoverable for a grace
+//!   period; those below the *purge watermark* do not.
 
 mod inventory;
 mod plan;
@@ -86,9 +100,9 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive. If the store comes from a backup, record that first (a master ignores the offset
-        // argument). Then read the marker, the object that names the archive's owner, and write this broker's id to it
-        // and to the journal.
+        // Take over the archive, whose *marker* object names its owner. A store from a backup has a file that restricts
+        // it to reading the archive. `record_restore` moves that restriction into the journal (only a slave uses the
+        // argument). Writing this broker's id to the marker, and to the journal as `Marked`, then lifts it.
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
@@ -179,8 +193,8 @@ impl Archiver {
         Ok(plans)
     }
 
-    /// Whether the store has recorded a deletion or purge of the topic that never reached the archive because of an
-    /// outage.
+    /// Whether the topic was deleted or purged in this store while the archive was unreachable. The archive then still
+    /// has the objects, and restoring them would bring removed messages back.
     fn was_removed_locally(&self, topic: &str, stored: &StoredTopic) -> bool {
         let last = match &stored.manifest {
             Some(manifest) => manifest.boundary_segments.last(),
@@ -218,8 +232,9 @@ impl Archiver {
         Ok(())
     }
 
-    /// Saves a topic's manifest. The restored segments no longer count as abandoned by an earlier takeover, and the
-    /// grace periods before the deletion of expired segments restart.
+    /// Updates and saves a topic's manifest. An earlier takeover of the archive may have marked restored segments as
+    /// `abandoned` (unused by the new owner), so that mark is removed. Clearing `expired` restarts the grace periods
+    /// before expired segments are deleted.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
@@ -277,8 +292,10 @@ impl Archiver {
             .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
+        // 0 would mean "no watermark". `LOWEST` is a valid one that hides no message.
         purged.below = purged.below.max(LowWatermark::LOWEST);
-        // The manifest names the topic's first and last segment. List them even if their objects are missing.
+        // A missing segment normally shows as a gap between its neighbours, but a missing first or last one does not.
+        // The manifest therefore names those two. List them even if their objects are missing.
         let mut missing_boundaries = manifest.boundary_segments.clone();
         missing_boundaries.retain(|segment| {
             !overlaps(segments, segment)
@@ -333,8 +350,9 @@ impl Archiver {
         Ok(())
     }
 
-    /// Makes the local queues continue after the archived offsets. A queue cannot skip offsets, so it drops its
-    /// entries, which the archive has too, and restarts at the new offset.
+    /// For an archive that goes further than the store: makes the local queues continue after the archived offsets. For
+    /// example, if a local queue ends at 100 and the archive at 150, the next message must get offset 150. A queue
+    /// cannot skip offsets, so it drops its entries, which the archive has too, and restarts there.
     fn advance_queues_past_archive(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;

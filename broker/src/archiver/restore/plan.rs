@@ -5,6 +5,16 @@
 //! The archive is the object storage for old messages. A *segment* is an object with a topic's messages from the commit
 //! log offsets `from..to`. The *manifest* is the topic's metadata object. It records the queue offsets known to
 //! be *lost*, and the *low watermark*, below which messages have expired or were purged.
+//!
+//! The broker's own list of segments was lost with its store, or is as old as the backup. The stored objects cannot
+//! simply replace it, because some are purged, uploaded twice, abandoned or corrupt. So `plan_restore` takes these
+//! steps:
+//!
+//! 1. `candidates` rules objects out without reading them.
+//! 2. `choose_segments` reads the indexes of the rest, and picks a sequence without overlaps.
+//! 3. `add_manifest_offsets` accounts for messages that are missing at either end of that sequence.
+//! 4. `choose_retention` makes sure that the restored messages do not expire at once.
+//! 5. `compare_with_store` refuses a store whose messages contradict the archive's.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -172,6 +182,8 @@ impl Archiver {
             for description in self.describe_batch(&plan.topic, chunk).await? {
                 let queues = nonempty_queues(&description);
                 if let Some(newer_segment) = plan.segments.last() {
+                    // Where each queue begins in the segments chosen so far. `None` compares below every offset, so a
+                    // candidate with messages in a queue that those segments do not know is skipped too.
                     let newer_start = |id| plan.queues.get(id).map(|later| later.start);
                     if newer_segment.from < description.segment.to
                         || queues
@@ -197,8 +209,9 @@ impl Archiver {
             progress.advance(chunk.len());
         }
         plan.segments.reverse();
-        // Corrupt objects were skipped above. If the newest one was, and the manifest's record of the last segment does
-        // not reach as far, the queues' end offsets are unknown, so refuse.
+        // The restore must know where the queues end, or new messages would reuse archived offsets. The newest object
+        // says that, but was skipped above if it is corrupt. The manifest can stand in only if the last segment that it
+        // records (in `boundary_segments`) reaches as far. Otherwise refuse.
         let known_end = plan
             .segments
             .iter()
