@@ -5,8 +5,12 @@
 //! slaves replicate. The catalog's version is written last. An entry that cannot be applied stays *pending* and is
 //! retried.
 //!
-//! Two kinds of entry get special treatment: a *tombstone* orders the deletion of a topic, and a *broker key* is a
-//! configuration key for all brokers.
+//! The work list is `sync.unapplied`, a set of keys. A key that the catalog no longer has stands for a removal.
+//! `apply_in_order` splits the keys into batches, `add_to_batch` turns each key into journal changes, and `apply_batch`
+//! writes those and takes the successful keys off the list.
+//!
+//! Two kinds of entry, those for which `is_stored_when_applied` is true, get special treatment: a *tombstone* orders
+//! the deletion of a topic, and a *broker key* is a configuration key for all brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -253,6 +257,8 @@ impl Catalog {
             batch.changes.extend(copy_edit);
             return self.apply_entry(kind, name, entry, batch);
         }
+        // A tombstone, a broker key or a removal. If the copy needs no edit, it has been applied before, and is not
+        // repeated.
         if let Some(copy_edit) = copy_edit {
             self.apply_entry(kind, name, entry, batch)?;
             batch.push(copy_edit);

@@ -4,6 +4,9 @@
 //!
 //! Most entries are applied by writing them to the *journal*, the broker's replicated log of metadata changes. Users
 //! are applied without it.
+//!
+//! A change can therefore fail at two stages: the name servers refuse it, or they accept it but this master cannot
+//! apply it. In the second case the catalog keeps the change, and `not_applied_error` tells the client so.
 
 use std::time::Duration;
 
@@ -89,7 +92,8 @@ impl Catalog {
         changed.await.map(|((), change)| change)
     }
 
-    /// Runs the read, edit and propose cycle, repeating it after conflicts. The caller holds the lock on `sync`.
+    /// Runs the read, edit and propose cycle, repeating it after conflicts. The caller holds the lock on `sync`, this
+    /// master's progress in following the catalog. `sync.unapplied` has the keys whose entries it has yet to apply.
     pub(super) async fn change_locked(
         &self,
         sync: &mut SyncState,
@@ -98,8 +102,8 @@ impl Catalog {
         let deadline = Instant::now() + CONTENTION_TIMEOUT;
         loop {
             let update = self.read_now(sync).await?;
-            // Apply what was read. If writing the journal fails, go on and report that later: revoking a user needs no
-            // journal, and must work even then.
+            // Bring this master up to date first. If it cannot write the entries to its journal, keep the error for
+            // `check_applied` and go on: revoking a user needs no journal, and must work even then.
             let mut apply_result = self.handle_read_result(sync, Ok(update));
             // There is no content if this broker is not a master or does not use the catalog. Fail with the journal
             // error if there was one, and otherwise with that reason.
@@ -114,8 +118,9 @@ impl Catalog {
             let proposals = content.proposals(edits);
             drop(content);
             if !proposals.is_empty() {
-                // Schedule the edited keys for reapplying. Some `edit` functions change the broker's tables directly,
-                // and reapplying undoes that if the proposal fails.
+                // Some `edit` functions have already changed the broker's tables, but the proposal may still fail. Mark
+                // the edited keys as unapplied, so that the tables are later set to whatever the catalog holds for
+                // them.
                 sync.unapplied.extend(keys.iter().cloned());
                 match self.propose(&proposals).await {
                     Err(refusal)

@@ -5,6 +5,10 @@
 //! A *term* here is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
 //! catalog. Within a term, the `Phase` says whether clients wait (`Waiting`), are served with possibly outdated
 //! settings (`Stale`), are served normally (`Current`), or are refused unless they are administrators (`AdminsOnly`).
+//!
+//! A `Waiting` broker normally becomes `Current` through `follow`. It starts serving earlier, as `Stale`, if the wait
+//! limit passes (`enforce_wait_limit`), or if it has just become master and a quick check finds its copy up to date
+//! (`serve_early_if_up_to_date`). `follow` goes on in both cases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +60,9 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. Its tasks restart with each term.
+    /// Follows the catalog until the broker stops. Besides `follow` and its time limit, three loops run: a master
+    /// proposes its local changes of ACL users to the catalog, a slave without a master polls the users itself, and
+    /// missing filter modules are fetched. All of them restart with each term.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -256,6 +262,8 @@ impl Catalog {
         self.handle_read_result(sync, Ok(answer))
     }
 
+    /// Reads from the leader without long polling, and does not apply the answer. Retries for `LEADER_TIMEOUT` if there
+    /// is no leader.
     pub(super) async fn read_now(&self, sync: &mut SyncState) -> Result<Update, Refusal> {
         self.log.refuse_on_slave()?;
         self.leave_if_restored().await?;
@@ -263,6 +271,8 @@ impl Catalog {
         Ok(name_servers.read(&self.next_read(sync, 0)).await?)
     }
 
+    /// The next request to the leader. If `known` is set, it asks for the changes since that version, and may be held
+    /// for `wait_ms`. Otherwise it asks for the whole catalog.
     fn next_read(&self, sync: &SyncState, wait_ms: i64) -> Read {
         let known = self.content().version.clone();
         let mut read = Read::default();

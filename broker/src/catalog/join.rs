@@ -1,13 +1,19 @@
 //! How a broker set (a master and its slaves) joins the catalog, the cluster-wide settings on the name servers. A set
-//! without settings joins automatically. Any other set exports its settings to `mqadmin`, which merges them into the
-//! catalog and then asks the set to join.
+//! without settings joins automatically. For any other set, an operator runs `mqadmin cluster init` or `cluster join`:
+//!
+//! 1. `mqadmin` fetches the set's settings (`export_settings`), and merges them into the catalog.
+//! 2. It asks the set to `join`, and passes back the settings that it has merged. If they have changed meanwhile, the
+//!    command must be repeated.
+//! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
+//!    (`propose_missing_entries`).
 //!
 //! A set that has joined is a *member*. It keeps a *local copy* of the catalog's entries, and applies them to its
 //! metadata *tables*. Both are stored in the *journal*, the metadata records in the commit log. `Content` is the
 //! catalog as read from the name servers, and `SyncState` is this broker's state of synchronization with it.
 //!
-//! This file also handles a store that was restored from a backup, or replaced by an empty one. The flag `wiped` in the
-//! set's catalog entry records such a replacement.
+//! This file also handles a store that was restored from a backup, and has to join again, or was replaced by an empty
+//! one. The flag `wiped` in the set's catalog entry records such a replacement, after which the set's former messages
+//! cannot be counted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -131,8 +137,9 @@ impl Catalog {
             && self.local_settings().values.keys().all(is_user)
     }
 
-    /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back, and
-    /// schedules the update of the set's `wiped` flag.
+    /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back. Puts
+    /// the new value of the set's `wiped` flag into `sync.wiped`, from where `propose_missing_entries` sends it to the
+    /// catalog.
     pub(super) fn detect_replaced_store(&self, sync: &mut SyncState, content: &Content) {
         let set = &self.identity.name;
         let Ok(Some(entry)) = content.get::<SetEntry>(set) else {
@@ -168,8 +175,11 @@ impl Catalog {
             .any(|topic| self.metadata.check_name(topic).is_ok())
     }
 
-    /// Fills the local copy from `content`, without changing the tables yet. Topic tombstones (`Kind::Mark`) up to
-    /// revision `skip_tombstones_to` are treated as already applied.
+    /// Fills the local copy from `content`, without changing the tables yet.
+    ///
+    /// A tombstone (`Kind::Mark`) records the cluster-wide deletion of a topic. Those up to revision
+    /// `skip_tombstones_to` predate the join, and must not delete this set's topic of the same name. Storing them in
+    /// the copy marks them as already applied.
     pub(super) fn initialize_copy(
         &self,
         content: &Content,

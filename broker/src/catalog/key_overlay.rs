@@ -2,8 +2,14 @@
 //! the cluster-wide settings on the name servers. They are read from the store's own copy of the catalog, so slaves,
 //! replaced brokers and restored stores have them without asking a name server.
 //!
-//! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins. To that end the broker
-//! records in a file which cluster-wide change it has overridden.
+//! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins:
+//!
+//! 1. `cluster alter` stores the value in the catalog, with the time of the change (`at_ms`). `refresh` puts it into
+//!    the configuration's *overlay*, where it hides the local value.
+//! 2. `broker alter` (`alter_locally`) sets the local value, which takes the key out of the overlay. The catalog
+//!    entry's `at_ms` is saved as an *override*, so that neither `refresh` nor a restart applies that entry again.
+//! 3. Another `cluster alter` gives the entry a new `at_ms`. The override no longer matches, so the cluster's value
+//!    applies again.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -3,8 +3,20 @@
 //! changes. It applies only a catalog that continues the history of that copy. Any other could delete what an operator
 //! wants to keep, or bring back what was deleted.
 //!
-//! The verdict is `Member` (the set applies the catalog), `Outside` (it must join first), `Lost` (the name servers have
-//! lost data) or `NoCatalog`.
+//! Each update from the leader goes through `handle_update`, which reaches one of four verdicts:
+//!
+//! - `Member`: the catalog continues the local copy, and the set applies it.
+//! - `Outside`: the set's settings are not from this catalog, or are too old for it. `mqadmin cluster join` merges
+//!   them.
+//! - `Lost`: the name servers lack changes that this set has applied. `mqadmin cluster init` rebuilds the catalog.
+//! - `NoCatalog`: neither the name servers nor this set have a catalog.
+//!
+//! `publish_verdict` then updates the broker's `Phase`, which decides what happens to clients. In `Waiting`, their
+//! requests wait for the catalog. In `Stale`, they are served with unverified settings, and in `Current` with
+//! up-to-date ones. In `AdminsOnly`, producers and consumers are refused.
+//!
+//! Users are not in the local copy, because they have passwords. They are applied separately, to a file with its own
+//! catalog version (`users_version`).
 
 use std::sync::Arc;
 
@@ -77,6 +89,7 @@ impl Catalog {
         Arc::make_mut(&mut self.view.lock().content).update(update);
         let content = self.content();
 
+        // If the catalog lists this set but its store is empty, the set is to be flagged as wiped in the catalog.
         if !is_incremental {
             self.detect_replaced_store(sync, &content);
         }
@@ -88,8 +101,8 @@ impl Catalog {
         if verdict.membership == CatalogMembership::Member {
             return self.apply_catalog(sync, &content, !is_incremental);
         }
-        // A set that has yet to join applies only the catalog's users, and only if that overwrites no local change of
-        // users.
+        // A set that has yet to join already applies the catalog's users, so that deleted administrators lose their
+        // access here too. It does so only if that overwrites no local change of users.
         if verdict.membership == CatalogMembership::Outside
             && self.may_adopt_users_before_join(&content.version)
         {
@@ -151,8 +164,9 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // The catalog keeps only a limited number of tombstones of deleted topics. This entry, which has no name, holds
-        // the revision of the newest tombstone that it has dropped.
+        // A set learns of a topic's deletion from a tombstone, and the catalog keeps only a limited number of those.
+        // This entry, which has no name, holds the revision of the newest tombstone that was dropped. A set whose copy
+        // is older can no longer learn of that deletion.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
@@ -174,8 +188,9 @@ impl Catalog {
         }
     }
 
-    /// Detects a catalog that was rolled back and then changed until its revision caught up with the local copy's. Its
-    /// older entries then differ from the copy.
+    /// Detects a rollback that the revisions do not show. Say the local copy is at revision 10, the name servers fall
+    /// back to 8, and three new changes bring them to 11. The catalog looks newer, but its entries of revisions 9 and
+    /// 10 differ from the copy. So this compares the entries that the copy should already have.
     fn has_diverged(&self, content: &Content, local_version: &Version) -> bool {
         let mut old_entries = content
             .entries

@@ -89,22 +89,26 @@ pub(crate) struct Catalog {
     pub(crate) rounds: watch::Sender<()>,
 }
 
-/// A master's progress in synchronizing with the catalog.
+/// A master's progress in synchronizing with the catalog. To *propose* is to ask the name servers to change it.
 #[derive(Default)]
 pub(crate) struct SyncState {
-    /// The term of [`crate::log::CatalogCatchUp`] in which this state was built. The state is reset when that term
-    /// changes.
+    /// The term of [`crate::log::CatalogCatchUp`] in which this state was built: a local counter that increases at
+    /// startup, on a change of role, and when the broker learns of a catalog. A new term starts the synchronization
+    /// over.
     term: u64,
-    /// Number of updates handled, so that a long poll can detect that another read has overtaken it.
+    /// The number of updates handled. If it changes during a long poll, that poll's answer may be outdated, and is
+    /// discarded.
     update_count: u64,
     /// Whether the next read may ask for changes only.
     can_read_incrementally: bool,
     /// The keys whose entries are to be applied.
     unapplied: BTreeSet<String>,
-    /// Topics that exist at this set although their catalog entries do not list the set.
+    /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
+    /// it.
     unplaced: BTreeSet<String>,
-    /// `mqadmin` has fetched this broker's settings in order to add its set to the catalog. If the catalog lists the
-    /// set, that entry may therefore be brand new, rather than left over from a store that was since wiped.
+    /// Whether `mqadmin` has fetched this broker's settings to create a catalog. A broker with an empty store that
+    /// finds its set in the catalog normally concludes that its store was wiped. That does not follow if the set has
+    /// only just been added.
     is_joining: bool,
     /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
     wiped: Option<bool>,

@@ -1,7 +1,15 @@
-//! Reports to operators, clients and name servers whether this broker *follows* the catalog, the cluster-wide settings
-//! at the name servers: whether it polls for their changes and applies them to its local copy. An entry is *pending* if
-//! it was read but could not be fully applied. The *verdict* is the result of the last comparison of the local copy
-//! with the name servers' catalog.
+//! Reports whether this broker *follows* the catalog, the cluster-wide settings at the name servers: whether it polls
+//! for their changes and applies them to its local copy. `report` answers admin tools and slaves, `progress` goes to
+//! the name servers, `refusal` to clients, and `warning` to the health check.
+//!
+//! The reports combine two sources:
+//!
+//! - The `Phase` in `log.catch_up` says what the broker may do. It is `Waiting` while requests wait for it to catch up,
+//!   `Stale` while it serves with possibly outdated settings, and `Current` once it has caught up or if it knows of no
+//!   catalog. In `AdminsOnly` it refuses producers and consumers, because it has yet to join the catalog.
+//! - `view` has the causes. Its *verdict* is the result of the last comparison of the local copy with the name servers'
+//!   catalog, and `sync_failure` is the error of failing polls. An entry is *pending* if it was read but could not be
+//!   fully applied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,7 +104,7 @@ impl Catalog {
         self.view.lock().pending.get(key).cloned()
     }
 
-    /// Why changes of the catalog do not reach this broker.
+    /// Why changes of the catalog do not reach this broker. `None` if they do, or if there is no catalog.
     pub(crate) fn why_not_following(&self) -> Option<String> {
         let phase = self.log.catch_up.state().phase;
         if phase == Phase::Current && !self.is_enabled() {
@@ -156,6 +164,8 @@ impl Catalog {
         pause_problem(&self.local_copy().paused_topics())
     }
 
+    /// Describes a pending entry. If there is none, says why this master lacks a filter's WebAssembly module, or else
+    /// why it could not propose its local changes of users to the catalog.
     fn pending_warning(&self) -> Option<String> {
         let view = self.view.lock();
         let Some((key, why)) = view.pending.first_key_value() else {

@@ -2,8 +2,13 @@
 //! cluster-wide. Its *placement* (queue counts and permissions) is per broker set (a master and its slaves), so
 //! changing or deleting a placement affects only the sets that the request addresses.
 //!
-//! A *resize* is a multi-step change of placements that `mqadmin` drives. A `PendingChange` lets the caller wait until
-//! a change is durable on this set.
+//! The name servers keep the catalog. Each change here is an `edit` closure, which reads the current catalog
+//! (`Content`) and adds to `Edits`. `change` and `change_journalled` fetch the catalog, run the closure, propose its
+//! edits to the name servers, and apply the result at this broker. After a conflict they run the closure again.
+//! Fetching may revoke the requester's rights, so the closure rechecks them. The returned `PendingChange` lets the
+//! caller wait until the change is durable on this set.
+//!
+//! A *resize* is a multi-step change of placements that `mqadmin` drives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -81,7 +86,6 @@ impl Catalog {
             }
             Ok(remark)
         };
-        // Propose the edit to the name servers, and apply the result locally.
         let (remark, change) = self.change_journalled(edit).await?;
         // The queue counts of retry and dead-letter topics are not in the catalog, so write them to the local table
         // directly.
@@ -104,10 +108,12 @@ impl Catalog {
         ))
     }
 
-    /// Returns those of `topics` that have a route but no catalog entry, and so were probably auto-created at some set.
-    /// They must be treated as existing topics, because shortening their retention deletes messages, which needs the
-    /// right to delete. Routes are queried only if that matters: the request changes the retention, and the requester
-    /// lacks that right.
+    /// Finds topics that look new, but exist at another broker set.
+    ///
+    /// Shortening an existing topic's retention deletes messages, and so needs the right to delete. A topic that was
+    /// auto-created at another set may have no catalog entry, and would escape that check. Its route reveals it, so
+    /// this returns those of `topics` that have a route but no entry. Routes are queried only if the request changes
+    /// the retention and the requester lacks that right.
     async fn find_auto_created_topics(
         &self,
         topics: &[FullTopic],
@@ -209,7 +215,8 @@ impl Catalog {
     ) -> Result<Option<String>, Refusal> {
         let (name, placement) = (&requested.topic_name, Placement::of(requested));
         copy_topic_flags(entry, requested);
-        // Reset the list of sets that have deleted the topic locally since its last change.
+        // `mqadmin`'s diagnosis reports a topic that was deleted at only some sets (`deleted_at`). An update ends that
+        // report.
         entry.deleted_at.clear();
         if sets.is_none() {
             self.refuse_copied_zero_write_queues(entry, requested, content)?;

@@ -1,7 +1,13 @@
 //! Applies the topic entries of the catalog (the cluster-wide settings) to the broker's topic table, and exports the
 //! table as entries. A *placement* is a topic's queue counts and permissions at one broker set (a master and its
-//! slaves). A deleted topic leaves a *tombstone* entry (`Kind::Mark`). An entry is *pending* while this broker has not
-//! been able to apply it.
+//! slaves). A deleted topic leaves a *tombstone* entry (`Kind::Mark`).
+//!
+//! Applying an entry adds changes to a `Batch`, which the caller writes. An error does not take them back. It means
+//! that the entry is not fully applied, and stays *pending*.
+//!
+//! This set may have a topic although the topic's entry does not list the set. `apply_topic` then keeps the local
+//! placement and notes the topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the
+//! catalog.
 
 use std::sync::Arc;
 
@@ -144,6 +150,7 @@ impl Catalog {
                 .check_room_for_topics(batch.added_topics + 1)?;
             batch.added_topics += 1;
         } else {
+            // Warns if the local topic differs because somebody has edited the table's file by hand.
             self.warn_if_edited(Kind::Topic, name, batch);
         }
         // A new retention may also change the table of archived topics. Write that change before the topic. After a
@@ -242,6 +249,7 @@ impl Catalog {
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }
+        // `leave` moves only a placed set to `entry.left`, so `place` comes first even for `NONE`.
         entry.place(set, placement);
         if placement == Placement::NONE {
             entry.leave(set);

@@ -3,9 +3,16 @@
 //! and *catches up* by fetching and applying the catalog. A set that has not *joined* the catalog still uses its own
 //! settings.
 //!
-//! Users have passwords, so a broker stores them in `users.json`, and not in the commit log like other
-//! metadata. *Signers* are the accounts with which a set's brokers sign their own requests; the catalog lists them for
-//! each set.
+//! Users have passwords, so a broker stores them in `users.json`, and not in the commit log like other metadata.
+//! Changes travel in four ways:
+//!
+//! - `apply_users`: from the catalog to a master, whose slaves replicate them.
+//! - `change_users`: from an admin request to the catalog.
+//! - `run_user_sync`: from a master's own state to the catalog.
+//! - `poll_users_without_master`: from the catalog to a slave that has no master.
+//!
+//! *Signers* are the accounts with which a set's brokers sign their own requests. Changing one through another set
+//! would stop this set's replication. So the catalog lists each set's signers, and every master can protect them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
