@@ -1,6 +1,12 @@
 //! Keeps an upgrade from activating dangerous configuration values. Releases up to 0.1.5 ignore some configuration
 //! sources, so a forgotten value there, such as a shorter retention time, could lose messages once it takes effect. The
-//! first start after the upgrade lists such values in a file in the store, and they stay ignored.
+//! code that loads the configuration therefore uses `IgnoredKeys` like this:
+//!
+//! 1. `open` reads the store's list of ignored values. A used store without that file comes from an earlier release
+//!    (`is_upgrade`).
+//! 2. Only in that case, dangerous values from the formerly ignored sources are added to the list.
+//! 3. At this and every later start, the listed values are skipped.
+//! 4. `save_if_missing` writes the list even if it is empty, so that the next start is not taken for an upgrade.
 
 use std::path::Path;
 
