@@ -31,15 +31,19 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        // If the topic was deleted and recreated, the consumer may still commit an offset of the old topic, which is
-        // replaced with 0. Given 0, `is_stale` would record that the consumer has started the new queue, which a commit
-        // does not prove. So pass at least 1.
+        // If the topic was deleted and recreated, the consumer may still commit an offset of the old topic. That would
+        // skip new messages, so such a *stale* offset is replaced with 0.
+        //
+        // `is_stale` has a side effect: it takes offset 0 as proof that the consumer has restarted in the new queue,
+        // and trusts its offsets from then on. A commit is no such proof, hence `max(1)`.
         let is_stale = self
             .new_queues
             .is_stale(queue, connection, header.commit_offset.max(1));
         let offset = if is_stale { 0 } else { header.commit_offset };
         if is_oneway {
-            // Shortly after a failover that lost messages, limit the offset to where the queue ended then.
+            // After a failover that lost the queue's last messages, the consumer may commit an offset beyond them, and
+            // would skip the new messages that reuse their offsets. So for a short time, limit the offset to where the
+            // queue ended at the failover.
             let offset = self.rewinds.clamp_offset(queue, None, offset);
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
@@ -80,8 +84,8 @@ impl Positions {
             }
             let queues = self.offsets.queues(header.src_group, &topic);
             if let Some(last_queue_id) = queues.keys().next_back() {
-                // The copies replace the destination's offsets. Compute the total afterwards, and check `maxOffsets`
-                // once, for the last copy.
+                // The copies replace the destination's offsets in this topic. If `maxOffsets` leaves room for the last
+                // copy, with all others already counted, it leaves room for all.
                 total_offsets = total_offsets
                     .saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
                 total_offsets += queues.len();
@@ -161,8 +165,8 @@ impl Positions {
     }
 
     /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
-    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. This
-    /// holds only if the offsets come from the journal.
+    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. Offsets
+    /// from files, or from a master without a journal, lack that guarantee, so for them the result is `false`.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
@@ -171,6 +175,9 @@ impl Positions {
 
     /// Remembers how far a consumer has read on this slave while the master is unreachable. At other times a commit to
     /// a slave comes from a stale route, and is ignored.
+    ///
+    /// These commits are kept apart from the replicated table. `with_slave_commits` discards them once the log's end
+    /// has moved, since replication has then resumed.
     pub(super) fn commit_on_slave(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         // The consumer may have read messages of the master that this slave lacks.
         let offset = offset.min(self.store.reader().max_offset(topic, queue_id).get());

@@ -1,5 +1,13 @@
 //! Counts the messages that were deleted or became unreadable before a consumer group consumed them.
 //!
+//! There are two kinds of loss:
+//!
+//! * The start of a queue has moved past messages that the group had not consumed (`count_deleted`).
+//! * A read has skipped a gap inside the queue, left by a corrupt record or a hole in the archive (`count_skipped`).
+//!
+//! The same loss is seen again by each check and each repeated read until the group moves on. So for each kind, `Loss`
+//! remembers the offset up to which a queue is already counted.
+//!
 //! The counts are kept only in memory. After a restart or a failover, a loss is counted again if the group's offset is
 //! still below the start of the queue.
 

@@ -1,8 +1,13 @@
 //! Detects queues that a consumer group must read from the beginning, whatever its start policy for new topics is.
 //! There are two cases:
 //!
-//! * A queue was added to a topic that the group reads.
-//! * A topic was deleted and recreated. Running consumers still hold stale offsets from the old topic.
+//! * A queue was added to a topic that the group reads. The group has no offset there, and starting at the end would
+//!   skip the queue's first messages. `is_added_queue` distinguishes this from a group that is new to the topic, with
+//!   the help of `record_first_start`.
+//! * A topic was deleted and recreated. A running consumer still holds, say, offset 500 of the old topic, and would
+//!   skip 500 messages of the new one. So the deletion calls `mark_offsets_stale`. While `is_stale` is true, the broker
+//!   treats the consumer's pulls as out of range, and its commits as 0. That ends, queue by queue, when the consumer
+//!   pulls from offset 0 or queries its offset.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -85,6 +90,7 @@ impl NewQueues {
 impl Positions {
     /// Marks the offsets of all groups that subscribe to `topic` as stale. Called when the topic is deleted.
     pub(crate) fn mark_offsets_stale(&self, topic: &str) {
+        // What this broker knew of the topic's readers at other brokers is outdated too.
         self.new_sets.deleted_topics.lock().insert(topic.to_owned());
         for name in self.clients.groups_subscribing(topic) {
             self.mark_group_offsets_stale(name, topic);
@@ -109,8 +115,9 @@ impl Positions {
         self.new_queues.has_stale.store(true, Ordering::Release);
     }
 
-    /// Called when a group queries its offset in a queue in which it has none. Records the time if the group is new to
-    /// the topic.
+    /// Called when a group queries its offset in a queue in which it has none. If the group is new to the topic,
+    /// records the time and the topic's queue count for `is_added_queue`. A group that may already read the topic at
+    /// other brokers does not count as new.
     pub(crate) fn record_first_start(&self, group: &str, topic: &str, queue_count: i32) {
         if self.offsets.has_offsets(group, topic)
             || !self.groups.contains(group)

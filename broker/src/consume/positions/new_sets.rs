@@ -6,9 +6,15 @@
 //! for their readers, and each gets ordinary committed offsets here. Until the other sets have answered, every group
 //! starts at the beginning.
 //!
-//! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. Each *late
-//! start* (a start after the first message) is therefore recorded in the journal, the broker's log of metadata changes,
-//! with the sets that have answered. If any other set later names the group as a reader, the group is rewound.
+//! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. That mistake
+//! is corrected later. For example, group G reads the topic at set A, and A is down:
+//!
+//! 1. G starts here at the end of a queue. `record_start` writes this *late start* to the journal (the broker's log of
+//!    metadata changes), with the sets that have answered so far. A is not among them.
+//! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
+//!    to the first message. For any other reader, the task calls `adopt_reader`.
+//! 3. `confirm_starts` adds A to the topic's remaining late starts. These groups were really new as far as A is
+//!    concerned, and are not rewound if they read from A later.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -118,8 +124,7 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Records that `set` has answered about a topic. Groups that its answer did not rewind keep their starts, even if
-    /// they read from that set later.
+    /// Adds `set`, whose answer about a topic has been processed, to each of the topic's late starts.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
         // Returns the late starts that do not list `set` yet, with `set` added. It is called first without the
@@ -144,7 +149,8 @@ impl Positions {
         })
     }
 
-    /// Gives a group of another set offsets at the beginning of a topic's queues, unless it has already started here.
+    /// Gives a reader from another set offsets here, unless it has some. It gets the beginning of each queue, or the
+    /// offset at which it has already begun to read that queue.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.offsets.has_offsets(group, topic) {

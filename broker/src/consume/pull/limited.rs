@@ -1,6 +1,13 @@
 //! Enforces consumption quotas on pulls, by returning fewer messages or by delaying the answer. A pull over quota is
-//! never refused, because Apache RocketMQ's consumers pause for 3 s after an error. A delayed pull keeps no messages in
-//! memory, and reads them again afterwards.
+//! never refused, because Apache RocketMQ's consumers pause for 3 s after an error.
+//!
+//! A pull (`PullPlan` is its validated request) reads first, and then calls `claim_quota` to get a *grant*: a
+//! reservation for some number of messages. If the grant covers all that were read, they are sent. Otherwise they are
+//! dropped, so that a delayed pull keeps none in memory, and `respond_within_quota` takes over:
+//!
+//! - If the grant is too small, the pull at once reads again, limited to the granted count.
+//! - If the quota is exhausted, the pull waits for a grant and then reads again. If none comes in time, the answer is
+//!   empty.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,8 +54,9 @@ impl PullPlan {
                 && self.grant.as_ref().is_none_or(|grant| count <= grant.count))
     }
 
-    /// Reserves quota for up to `requested` messages, unless this pull already has a *grant* (a reservation), and
-    /// limits the pull to the granted count. Without a quota, there is no grant.
+    /// Gets a grant for 1 to `requested` messages, unless this pull already has one, and limits further reads to the
+    /// granted count. Fails if the group's or the account's quota is exhausted. If neither has a quota, succeeds
+    /// without a grant.
     fn reserve_quota(&mut self, pulls: &Pulls, requested: usize) -> Result<(), Exceeded> {
         if self.grant.is_some() {
             return Ok(());

@@ -1,6 +1,11 @@
-//! Reads the messages for a validated pull request (a `PullPlan`) and sends the response. Also corrects offsets that
-//! lie outside the queue. A read that would block is moved to another thread, or served from the archive (long-term
-//! storage) if its messages have left the commit log.
+//! Reads the messages for a validated pull request (a `PullPlan`) and sends the response. A pull that cannot be
+//! answered at once goes through these steps:
+//!
+//! 1. `read` tries without blocking. It also corrects an offset beyond the queue's end.
+//! 2. If that read would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive
+//!    (long-term storage) if its messages have left the commit log.
+//! 3. `respond` waits for the quota or a filter server, if necessary.
+//! 4. `respond_if_allowed` checks the access rights again, and sends the response that `prepare_response` builds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,8 +91,9 @@ impl PullPlan {
         let deadline = started + SCAN_TIMEOUT;
         let mut result =
             matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
-        // If the group's registered filter changed during the read, its precomputed bloom bits were invalid: read again
-        // without them.
+        // With `with_bits`, the matcher skips messages by Bloom filter bits, which were computed for the group's
+        // registered SQL filter when the messages were stored. If that filter changed during the read, the bits no
+        // longer apply: read again without them.
         if !matcher.holds(registered, &self.topic, &self.group) {
             records.clear();
             let mut matcher = PullMatcher::new(&self.filter);

@@ -1,6 +1,11 @@
-//! Holds and wakes long polls: pull requests that found no message and wait in `Pulls::held`. A poll is answered when a
-//! matching message arrives, at its timeout, or when its queue has grown only by messages that its filter rejects. A
-//! poll's `plan` is its validated request.
+//! Holds and answers long polls: pull requests that found no message and wait in `Pulls::held`. A poll's `plan` is its
+//! validated request. `resume_poll` repeats the read and answers it, when:
+//!
+//! - a matching message arrives (`held.rs` selects those polls);
+//! - the poll times out;
+//! - it has waited for a while and its queue has grown only by messages that its filter rejects, so that the consumer's
+//!   offset can move past them; or
+//! - the broker stops, the topic is deleted, the client loses its rights, or hidden messages become readable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +41,7 @@ impl Pulls {
         let queue_id = poll.plan.queue_id;
         let offset = poll.plan.offset;
         self.held.add(poll);
+        // A message that arrived between the pull's read and `add` found no poll to wake, so check the queue again.
         let queue_end = self.queue_end_for_wakeup(&topic, queue_id);
         if queue_end <= offset {
             return;
@@ -51,8 +57,9 @@ impl Pulls {
 
     /// The queue end with which a poll's offset is compared to decide whether to wake it.
     ///
-    /// The store may hide messages from consumers until the slaves have them. The real end then includes unreadable
-    /// messages and would wake polls in vain, so this returns 0, which wakes none.
+    /// The queues can contain messages that consumers may not read yet, for example until the slaves have them. While
+    /// the store hides such messages, the real end would wake polls in vain, so this returns 0, which wakes none. A
+    /// periodic task calls `resume_all_polls` once the messages are readable.
     fn queue_end_for_wakeup(&self, topic: &str, queue_id: i32) -> i64 {
         if self.store.hides_messages() {
             0
@@ -80,7 +87,8 @@ impl Pulls {
         plan.respond_or_read_from_disk(self, responder, read);
     }
 
-    /// Answers pulls at their timeout. Ends when the broker stops.
+    /// Periodically resumes the polls that have timed out, lost their connection, or can move past messages that their
+    /// filter rejects. Ends when the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         while sleep_unless_stopping(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
             let end = |topic: &str, queue_id| self.queue_end_for_wakeup(topic, queue_id);

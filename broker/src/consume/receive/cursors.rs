@@ -2,9 +2,13 @@
 //! state* in a queue consists of the *cursor*, the offset of the first message that it has not taken yet, and
 //! the *pending* messages, which it has taken but not acknowledged.
 //!
-//! This file initializes cursors, resets a cursor beyond its queue's end, and drops pending messages that have expired.
-//! Each change is a `Step`. `GroupWorker::write` persists steps only if the closure passed to it confirms that they are
-//! still valid.
+//! A `GroupWorker` serves one group and topic. It reads the topic's queues (`QueueRef::Topic`), and those of the
+//! group's retry topic (`QueueRef::Retry`). This file initializes their cursors, resets a cursor beyond its queue's
+//! end, and drops pending messages that have expired.
+//!
+//! Each change is planned as a `Step`: `Reset` sets the cursor and forgets all pending messages, and `End` forgets
+//! some. The state may change between planning and writing. So `GroupWorker::write` takes a closure, which it calls
+//! under the metadata write lock, and writes nothing if that returns false.
 
 use std::ops::Range;
 

@@ -1,6 +1,11 @@
 //! The job queues of the POP workers. With POP, consumers *receive* individual messages from the broker and acknowledge
 //! each. Every group and topic has one worker task, to which request handlers post jobs through its `Mailbox`.
 //! `Workers` holds all mailboxes of a broker.
+//!
+//! Messages become invisible to the group when the worker puts them into an `Answer`, but that answer can still be
+//! lost: the record of the delivery may fail to become durable, or a gRPC proxy may fail to pass it on. The jobs
+//! `Confirmed`, `Withheld` and `Forwarded` tell the worker how far an answer has got, so that it can requeue the
+//! messages of a lost one.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,9 +24,9 @@ use super::recent_answers::Answer;
 use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
-/// The minimum time for which a request searches the queues for matching messages while some are still unsearched, even
-/// if it does not long-poll. A proxy allows one second beyond the poll time, which must cover this time plus one more
-/// search round.
+/// With a selective filter, finding a match can take longer than the request's poll time, which may be zero. So while
+/// messages are still unsearched, a request gets at least this long. A proxy waits only one second beyond the poll
+/// time, which must cover this time plus one more search round.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {

@@ -1,5 +1,13 @@
-//! Remembers the answers to POP receive requests that may not have reached their consumers yet, so that their messages
-//! can be requeued if an answer turns out to be lost.
+//! Remembers the answers to POP receive requests that may not have reached their consumers yet. In POP mode, delivered
+//! messages are hidden from the group for an *invisible time*. If an answer is lost, its messages are requeued.
+//!
+//! The worker task of the group and topic detects a loss in three ways, each with a field of `RecentAnswers`:
+//!
+//! - `by_attempt_id`: a client repeats its request with the same attempt id. The messages become due at once.
+//! - `at_proxies`: a gRPC proxy disconnects or hangs before it reports that it has forwarded the answer. The consumer
+//!   may have the messages after all, so a fixed invisible time is respected.
+//! - `unconfirmed`: the record of the delivery does not become durable, so the answer is never sent. The messages
+//!   become due at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -89,6 +97,7 @@ impl RecentAnswers {
         }
     }
 
+    /// Whether no answer still waits for durability or at a proxy. Until then, the worker must keep running.
     pub(super) fn are_all_sent(&self) -> bool {
         self.at_proxies.is_empty() && self.unconfirmed.is_empty()
     }

@@ -1,10 +1,15 @@
 //! Settles messages that POP consumers have received: acknowledges them, changes their invisible time, schedules a
 //! retry, or dead-letters them.
 //!
-//! Each receipt handle is checked against the `PendingRun` that contains its message: consecutive in-flight messages
-//! with the same delivery state. A valid handle yields a `Step`, a change of that state, which is written to the
-//! journal (the broker's replicated log of metadata changes). A message *ends* when it is acknowledged or
-//! dead-lettered.
+//! A delivered message is *in flight* until it *ends*, by being acknowledged or dead-lettered. The consumer names it by
+//! a receipt handle. A `PendingRun` holds the delivery time and attempt count of consecutive in-flight messages.
+//!
+//! A batch of requests is settled optimistically:
+//!
+//! 1. Plan: check each handle against the in-flight state, without changing that state. A handle of the message's
+//!    latest delivery yields a `Step`, the change to make. Other handles are only counted in the answer.
+//! 2. Write all steps to the journal (the broker's replicated log of metadata changes). If the in-flight state has
+//!    changed since planning began, write nothing and plan again.
 
 use std::collections::HashSet;
 
@@ -23,8 +28,8 @@ use super::worker_state::GroupWorker;
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;
 
 impl GroupWorker {
-    /// Processes a batch of settle requests with one journal write, and answers each. Plans again if the in-flight
-    /// state changes in between.
+    /// Processes a batch of settle requests with one journal write, and answers each. A job is (handles, what to do
+    /// with their messages, channel for the answer).
     pub(super) fn settle(&self, jobs: Vec<SettleJob>) {
         if jobs.is_empty() {
             return;
@@ -68,8 +73,11 @@ impl GroupWorker {
         }
     }
 
-    /// Adds the steps for one request to `steps`. `finished` tracks the messages that earlier steps of the batch have
-    /// ended; it is `None` if the batch has only acknowledgements.
+    /// Adds the steps for one request to `steps`.
+    ///
+    /// Planned steps are not applied yet, so a message that an earlier step of the batch ends still looks in flight.
+    /// `finished` collects such messages, so that they are not delayed or dead-lettered afterwards. A batch of only
+    /// acknowledgements cannot do that, and passes `None`.
     fn plan_settlement(
         &self,
         handles: &[DeliveryHandle],

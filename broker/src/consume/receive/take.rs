@@ -3,6 +3,10 @@
 //!
 //! A group's *cursor* in a queue is the next offset that it has not read. Messages before the cursor that are not
 //! acknowledged yet are *pending*, and their number is limited.
+//!
+//! A search only plans: its `delivery` has the selected messages and the *steps*, the changes to cursors and pending
+//! messages. `deliver` then applies the plan. A search can make progress without selecting a message, for example by
+//! moving a cursor past messages that a filter drops.
 
 use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
@@ -24,6 +28,7 @@ pub(super) enum TakeOutcome {
     Messages(ReceivedBatch),
     /// No message yet, but the search is incomplete and should be repeated at once.
     Incomplete,
+    /// All queues were searched, and none has a message for this request now.
     Nothing,
 }
 
@@ -86,8 +91,9 @@ impl GroupWorker {
             error,
         } = Search::new(self, request, limits).run(&queues).await?;
         if request.queue_id.is_none() {
-            // Rotate the first queue only after a delivery or a timeout. If empty searches counted too, a regular
-            // pattern of them could keep some queues from ever being first.
+            // Choose the queue with which the next search begins. If the deadline has interrupted this search,
+            // `resume_at` is the index at which to go on. Otherwise advance by one, but only if messages were found: if
+            // empty searches counted too, a regular pattern of them could keep some queues from ever being first.
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }
@@ -105,8 +111,9 @@ impl GroupWorker {
             }
             return Ok(TakeOutcome::Messages(batch));
         }
-        // Nothing was delivered. An error is normally reported only once the search is complete, since other queues may
-        // still have messages.
+        // Nothing was delivered. `NoServer` means that no filter server could evaluate messages, which affects all
+        // queues. `Refused` is the failure of one queue. It is normally reported only once the search is complete,
+        // since other queues may still have messages.
         match (error, retry_error) {
             (Some(NoVerdict::NoServer(refusal)), _) => {
                 // Refuse all waiting requests, or each would wait for the missing filter server in turn.

@@ -8,6 +8,14 @@
 //!   and a *round* is one pass over the waiters.
 //! - A *holder* is a consumer whose messages' invisible times the worker renews automatically.
 //! - A request with `sdk_client` comes from a gRPC client through a proxy.
+//!
+//! Messages become invisible before the answer that carries them reaches the consumer. The worker remembers recent
+//! answers (`answers`), so that it can requeue the messages of a lost one. It learns of a loss in three ways:
+//!
+//! 1. A client repeats its request with the same attempt id.
+//! 2. A proxy disconnects or hangs before it reports that it has passed the answer on (`Job::Forwarded`).
+//! 3. An ordered delivery is held back until its journal record is durable (`Job::Confirmed`), and that wait fails
+//!    (`Job::Withheld`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -54,7 +62,7 @@ const WAITERS_PER_MS: usize = 256;
 
 impl ReceiveService {
     /// Queues a receive request. `reply` is called with messages or a refusal, which is `POLLING_TIMEOUT` if no message
-    /// arrives before `until`.
+    /// arrives before `poll_deadline`.
     pub(crate) fn receive(
         self: &Arc<Self>,
         (group, topic): (&str, &str),
@@ -288,8 +296,12 @@ impl GroupWorker {
         self.waiters.push_back(waiter);
     }
 
-    /// Runs one round over the waiting requests, and answers those that get messages or a refusal. Returns whether more
-    /// remains to be searched.
+    /// Runs one round over the waiting requests, and answers those that get messages or a refusal. If a request exceeds
+    /// a quota, it keeps waiting, and all requests of its account are skipped (`throttled`) until the quota allows
+    /// more.
+    ///
+    /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
+    /// messages.
     async fn serve_round(&mut self) -> bool {
         // The queue ids (`None` = all queues) that have yielded nothing in this round. Further requests for them are
         // skipped.

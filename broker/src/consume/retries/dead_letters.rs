@@ -5,6 +5,9 @@
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start takes the place of
 //! the queue id, and its end that of the offset. So the ranges are replicated, outlive the commit log's files, and are
 //! deleted with their topic. That table is written through the *journal*, the metadata records in the commit log.
+//!
+//! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5`, `7 → 8`, and `ANCHOR_KEY →` the
+//! commit log offset of letter 7.
 
 use std::ops::Range;
 
@@ -109,6 +112,11 @@ impl<'b> DeadLetterQueue<'b> {
 
     /// Records these unhandled dead letters as handled. Returns the log offset that must become durable for the change
     /// to last.
+    ///
+    /// Usually only the new ranges and the anchor are written. A new range is joined to a stored one that ends where it
+    /// starts, but not to one that follows it: adding `5..7` to `0..5, 7..8, 9..10` gives
+    /// `0..7, 7..8, 9..10`. *Compaction* instead deletes all entries, and writes the ranges again, merged and without
+    /// the expired ones.
     fn mark_handled(self, new: Vec<Range<i64>>) -> Result<i64, Refusal> {
         let retries = self.retries;
         let mut new = Ranges::from_iter(new);
@@ -121,9 +129,8 @@ impl<'b> DeadLetterQueue<'b> {
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compaction replaces all stored ranges with their merged, unexpired form. It is done in three cases: no stored
-        // range is valid; the new ranges reach the start of the last one, as at the end of a bulk operation; or a
-        // stored range has expired.
+        // Compact in three cases: no stored range is valid; the new ranges reach the start of the last one, as at the
+        // end of a bulk operation; or a stored range has expired.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
         let should_compact = (self.last_range.as_ref())
             .is_none_or(|last| new.contains(last.start - 1))
@@ -136,7 +143,6 @@ impl<'b> DeadLetterQueue<'b> {
             all.filter(|range| !has_expired(range))
                 .for_each(|range| new.insert(range));
         }
-        // Without compaction, a range that directly follows a stored one extends that entry.
         let entry = |range: Range<i64>| {
             let before = self
                 .start_of_range_ending_at(range.start)

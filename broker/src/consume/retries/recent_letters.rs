@@ -2,8 +2,14 @@
 //! or a pull, or when a crash or failover loses the record that marked it as finished. A cache of each group's latest
 //! letters detects that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
 //!
-//! A dead-letter topic has a single queue, with id 0. A letter is *handled* once an operator has replayed or discarded
-//! it.
+//! A letter is created in one of two ways, and each looks up the cache by its own hash:
+//!
+//! - `store_letter_once`: the broker makes it from a stored message, which is recognised by its `fingerprint`.
+//! - `find_letter_for_copy`: a consumer sends a copy of the message. The copy has another born time and host, and so
+//!   another fingerprint. It is looked up by `id_hash`, and then compared in full.
+//!
+//! Only an unhandled letter suppresses a new one. A letter is *handled* once an operator has replayed or discarded it.
+//! A dead-letter topic has a single queue, with id 0.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -128,8 +134,9 @@ impl LetterCache {
         if end < self.next_queue_offset {
             *self = Self::default();
         }
-        // Read the dispatch position before the queue's range, so that each letter is either in that range or in the
-        // log after the position.
+        // A letter is appended to the commit log first, and later *dispatched*: added to the consume queue. Read the
+        // dispatch position before the queue's range, so that each letter is either in that range or in the log after
+        // the position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
         let local = TieredQueue::of(store, topic, 0).local();

@@ -2,6 +2,10 @@
 //! (`redelivery`), and new ones (`fresh`). A search runs in the `GroupWorker` of one consumer group and topic. It only
 //! plans changes to the group's delivery state, as `Step`s, which the caller then persists.
 //!
+//! `Search::run` visits the queues in turn, and runs both submodules on each. They use this file's helpers in this
+//! order: `read` fetches a batch, `truncate_to_authorized` checks access, `apply_filter` gives each message a
+//! `Verdict`, and `select` adds a kept message to the answer.
+//!
 //! A search has one deadline for all its reads and calls to filter servers. At the deadline it returns what it has, and
 //! the queue at which the next search resumes. Within a queue, the next search continues at the group's cursor: the
 //! offset from which new messages are read.
@@ -47,7 +51,9 @@ pub(super) struct SearchOutcome {
     pub(super) has_more: bool,
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
-    /// `NoServer` if no filter server answered, or else the error of the first queue that failed.
+    /// Why some messages could not be examined. `NoVerdict::NoServer` means that no filter server answered, which ends
+    /// the search, since every further queue would wait just as long. Otherwise this is the error of the first queue
+    /// that failed.
     pub(super) error: Option<NoVerdict>,
 }
 
@@ -222,6 +228,8 @@ impl<'w> Search<'w> {
         // Without a deployed filter, the first `max_kept` messages are kept.
         let mut kept = vec![true; max_kept];
         if filters.applies_to_group(&worker.group) {
+            // Filter only the messages of this worker's topic. For a retry of another topic, `park_target` returns that
+            // topic.
             let own_messages = messages
                 .iter()
                 .filter(|message| worker.park_target(queue_ref, message).is_none());

@@ -27,6 +27,8 @@ const RENEWAL_MS: i64 = 20_000;
 const MAX_RENEWAL_AGE_MS: i64 = 3 * 3_600_000;
 
 impl Search<'_> {
+    /// Plans the renewal or redelivery of a queue's due runs. Nothing in their state changes yet: the planned steps are
+    /// written after the search, provided that each run is still as it was seen here (`Precondition`).
     pub(super) async fn process_due_runs(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         let now_ms = self.worker.service.clock.now_ms();
         let due = self.due_runs(queue_ref, now_ms);
@@ -38,7 +40,8 @@ impl Search<'_> {
                 run,
             });
             let offsets = start..start + i64::from(run.len);
-            // `holders` has the live consumers that asked for automatic renewal of their invisible times.
+            // A consumer can ask the broker to keep its messages invisible while it is alive. `holders` has those
+            // consumers, so this run's consumer is still working on it.
             if self.worker.holders.contains_key(&run.holder)
                 && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
@@ -109,8 +112,9 @@ impl Search<'_> {
         if i64::from(run.attempts) >= self.limits.max_attempts.max(1) {
             self.make_dead_letters(queue_ref, &mut messages, run);
         }
-        // Filter only messages that were never delivered (`delivered_ms` is 0). A handler may have done half of its
-        // work on the others, so a newer filter must not drop them.
+        // A message can be pending without ever having been delivered (`delivered_ms` is 0), because it was parked or
+        // had to wait for its turn in ordered delivery. Only such messages go through the group's filter. The others
+        // all count as kept: a handler may have done half of its work on them, so a newer filter must not drop them.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
             self.with_verdicts(queue_ref, messages, vec![true; count])
