@@ -3,9 +3,18 @@
 //! offset. A hash match is verified against the stored record, the *first copy*.
 //!
 //! A *send* is one request, with a single message or a batch. The sends are processed in *runs*, within which no send
-//! duplicates another. One *step* looks up, appends and indexes a run under one lock, so two connections cannot both
-//! store the same message. Nothing waits under that lock: if a record has to be read, or the log has no room, the lock
-//! is released and the step is retried.
+//! duplicates another. For example, the sends A, B, A, C form the runs A, B and A, C. The second A then finds the first
+//! in the window, or is stored itself if the first has failed.
+//!
+//! One *step* looks up, appends and indexes a run under one lock, so two connections cannot both store the same
+//! message. Nothing waits under that lock, so a hash match takes three stages:
+//!
+//! 1. `step` finds the match, appends nothing, and releases the lock.
+//! 2. `verify_matches` reads the record. It marks the message as a duplicate, or rules the record out
+//!    (`compared_below`).
+//! 3. `step` runs again, and considers only the matches that were added meanwhile.
+//!
+//! A step is also retried after a wait for room in the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

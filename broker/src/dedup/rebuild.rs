@@ -1,10 +1,14 @@
 //! The background task that maintains the deduplication windows. A *window* is the in-memory index of one topic's
 //! recent messages by their `Identity`, the key by which duplicates are recognised.
 //!
-//! The send path indexes the messages that it stores. This task expires old entries, and indexes all other messages:
-//! it *loads* a new window from the messages already stored, and on a slave it follows the replicated log, so that
-//! little is left to read when the slave becomes master. The log is truncated only at startup, so truncation leaves no
-//! stale entries.
+//! The send path indexes the messages that it stores. This task expires old entries, and indexes all other messages. It
+//! works in two directions from `indexed_below`, a log offset that all windows share:
+//!
+//! - Backwards, it *loads* a new window from the messages already stored below that offset.
+//! - Forwards, it *follows* the log and advances that offset. A slave does so all the time, so that little is left to
+//!   read when it becomes master.
+//!
+//! The log is truncated only at startup, so truncation leaves no stale entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -48,7 +52,8 @@ impl Rebuild {
 }
 
 impl Dedup {
-    /// Whether the topic's window is incomplete, so that sends cannot be checked for duplicates yet.
+    /// Whether sends to the topic cannot be checked for duplicates yet: its window is not loaded, or the log is not yet
+    /// indexed up to where it ended when this broker became master.
     pub(crate) fn is_loading(&self, topic: &str) -> bool {
         self.window_ms_of(topic).is_some()
             && self.complete_window(&self.windows.lock(), topic).is_none()
@@ -182,7 +187,8 @@ impl Dedup {
         windows.indexed_below = windows.indexed_below.max(end);
     }
 
-    /// Logs a read error, and marks the windows of `topics` as incomplete up to now.
+    /// Logs a read error, and records that the windows of `topics` may lack messages stored up to now. Such a gap does
+    /// not block sends, but a duplicate of a missing message is stored again.
     pub(super) fn record_gap(
         &self,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
