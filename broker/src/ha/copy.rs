@@ -1,8 +1,16 @@
 //! The slave's side of one replication connection: receives the master's commit log, appends it and acknowledges it.
 //!
-//! Bytes that the slave already has are compared with the master's; new bytes are appended as soon as they form whole
-//! records. The master's ACL users arrive on the same connection. If masters are elected, each acknowledgement grants
-//! the master a *lease*, during which this slave will not become master.
+//! A session has two phases:
+//!
+//! 1. Verification. The bytes that the slave requests may overlap its own log, and are then compared with it. When the
+//!    comparison has reached the slave's log end, the slave adopts the master's epochs, and the master's ACL users,
+//!    which arrive on the same connection.
+//! 2. Copying. New bytes are buffered until they form whole records, and are then appended and acknowledged. With
+//!    `SYNC_FLUSH` only the fsynced part is acknowledged, and copying goes on while an fsync runs.
+//!
+//! If masters are elected, an acknowledgement also grants the master a *lease*, during which this slave will not become
+//! master. The master refuses sends when a lease expires, so acknowledgements must keep coming even while the disk is
+//! slow.
 //!
 //! An *epoch* is one master's term; a log's epochs say which term wrote which range. The *confirmed offset* is the high
 //! watermark up to which consumers may read.
@@ -306,7 +314,8 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // Wait for the first frame that shows whether this master sends its ACL users.
+            // A master that replicates its ACL users sends them before any log data. Until one or the other has
+            // arrived, the slave cannot tell whether it has to fetch the users itself, so keep reading.
             if self.users.is_undecided() {
                 decoded?;
                 continue;
@@ -341,9 +350,10 @@ impl<'b> CopySession<'b> {
             // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
-            // Acknowledge when the durable end has advanced. A mini-MQ master also expects an acknowledgement for each
-            // heartbeat; while an fsync is pending, that can wait until the lease needs renewal. Nothing is
-            // acknowledged before the comparison, since the logs may have diverged.
+            // Acknowledge if more of the log is durable. A mini-MQ master also needs an answer without such progress,
+            // for example to a heartbeat, because the answer renews its lease. If an fsync is pending, an
+            // acknowledgement follows it anyway, so answer now only if the lease is due for renewal. Acknowledge
+            // nothing here before the log is verified, since the logs may have diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
                 && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
             let is_due = end > self.last_ack.0 || master_expects_ack;
@@ -390,7 +400,8 @@ impl<'b> CopySession<'b> {
         end > self.start.local.end || end >= self.master_end
     }
 
-    /// Waits for bytes or for the end of a sync, and repeats the last acknowledgement as a heartbeat while none arrive.
+    /// Waits until `run` has work: bytes have arrived, the pending fsync has ended, or a local edit of the ACL users
+    /// has to be reverted. Meanwhile repeats the last acknowledgement as a heartbeat.
     async fn read(
         &mut self,
         stream: &mut LogStream,
@@ -515,9 +526,10 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Records whether this slave lags behind its master. No frame carries the master's current log end, so lag is
-    /// inferred from two signs together: the chunk was cut by the size limit or by the end of a file, and the confirmed
-    /// offset lies beyond it.
+    /// Records whether this slave lags behind its master. No frame carries the master's current log end, so two signs
+    /// must coincide. First, the chunk was cut by the size limit or by the end of a file, although the log may happen
+    /// to end just there. Second, the confirmed offset lies beyond the chunk, which alone proves nothing either, since
+    /// it is `i64::MAX` if the master sets no limit.
     fn record_backlog(&self, at: i64, len: i64) {
         if let Protocol::Frames { confirmed, .. } = self.protocol {
             let ends_file = len > 0 && (at + len) % self.replication.store.log().file_size() == 0;

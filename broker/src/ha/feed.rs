@@ -2,9 +2,16 @@
 //! reads the slave's acknowledgements and writes the log from where the slave's copy ends.
 //!
 //! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends plain offsets and receives
-//! blocks. The confirmed offset is the offset up to which consumers may read.
+//! blocks. A connection goes through these steps:
 //!
-//! A new connection is *unidentified* until its handshake succeeds. Until then, newer connections may evict it.
+//! 1. `accept_slaves` accepts it. Until its handshake succeeds it is *unidentified*, and newer connections may evict
+//!    it.
+//! 2. `serve_slave` detects the protocol, checks the slave's access, and determines the offset to start from.
+//! 3. `send_log` streams the log, while `serve_slave` reads the acknowledgements.
+//! 4. When the connection ends, `feed` removes the slave.
+//!
+//! Producers' sends wait for the slaves in the *in-sync set*. The *confirmed offset*, up to which consumers may read,
+//! is what those slaves have reached. Each data frame passes it on to the slave, for the slave's own consumers.
 
 use std::convert::Infallible;
 use std::io;
@@ -199,8 +206,8 @@ impl Replication {
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
         // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
-        // is slow to answer, such a slave may send a real offset next. Read only the first 8 bytes, so that the −1 is
-        // not missed.
+        // is slow to answer, the slave takes it for a RocketMQ master, and sends a real offset too. `next_offset`
+        // returns only the latest offset received, so limit it to the first 8 bytes.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -234,6 +241,8 @@ impl Replication {
         };
         // The peer is admitted, so newer unidentified connections may no longer evict it.
         drop(eviction);
+        // The slave may be reconnecting because it got a corrupt record. Check the log there, and wait briefly for a
+        // repair.
         self.repair_for_slave(at).await;
         let lag_bytes = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {lag_bytes} bytes");
@@ -357,8 +366,9 @@ impl Replication {
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
                 // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
-                // once the slave acknowledges a record that was appended after it. So send any change before these
-                // bytes, and check only now that they have been read.
+                // once the slave acknowledges a record that was appended after it, so it must be sent before that
+                // record. Look for changes only after reading the bytes: otherwise a change and a later record could
+                // both slip in between.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.

@@ -8,6 +8,15 @@
 //! An *epoch* is the range of the log that one master wrote. *Confirmed* records are those replicated far enough for
 //! consumers to read. The *journal* is the metadata changes (topics, offsets and so on) that a mini-MQ master writes
 //! into its log; from other masters, the slave fetches the metadata tables separately.
+//!
+//! `Follower::follow` makes one connection, and copies until it fails. `Follower::run` then acts on the error:
+//!
+//! - `CompareMore`: the logs may differ even before the compared range. It tries again with a range 16 times as long.
+//! - `Differs` (found by bytes) or `Lost` (found by epochs): the offset of the divergence is known. The broker
+//!   restarts, and truncates its log there. It refuses if that would remove too much, or confirmed records that its
+//!   `TruncationPolicy` protects.
+//! - `Deleted`: the master's log begins after the end of this one. The broker restarts with an empty log.
+//! - Any other error, or a refused truncation: it reports the error, and reconnects after a backoff.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -87,6 +96,8 @@ impl Replication {
         if policy.forbids_truncation_at(truncate_at) {
             return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
+        // The master may also lack the changes of ACL users from this offset on. If there are any, mark the local
+        // users, so that they are quarantined before the master's replace them.
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
         }
@@ -132,7 +143,8 @@ impl Replication {
     }
 
     /// Called before a slave stops: notifies the master, and keeps acknowledging until sends no longer wait for this
-    /// slave.
+    /// slave. `supports_leave` is true only during a connection to a master that supports this. So the wait ends with
+    /// that connection, or at once if there is none.
     pub(crate) async fn leave_master(&self) {
         self.master.leaving.cancel();
         let mut is_connected = self.master.supports_leave.subscribe();

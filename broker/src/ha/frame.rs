@@ -1,7 +1,12 @@
 //! The frames of the replication protocol between two mini-MQ brokers: encoding and decoding.
 //!
 //! The slave first requests offset −1. A RocketMQ 4.9.8 master ignores that and waits for another offset; a mini-MQ
-//! master answers with a [`Greeting`], and both continue with frames.
+//! master answers with a [`Greeting`], and both continue with frames. Normally:
+//!
+//! 1. The slave identifies itself with `Join`.
+//! 2. The master describes its log with `MasterLog`.
+//! 3. The slave compares that with its own log, and requests an offset with `StartAt`.
+//! 4. The master streams `Data`, and the slave reports its progress with `Ack`.
 //!
 //! An *epoch* is the numbered term of one master. The *journal* is the metadata changes that a master writes into its
 //! commit log, and a *snapshot* is a full copy of the metadata there. Consumers may read up to the *confirmed offset*.
@@ -40,7 +45,9 @@
 //! | 0.1.4 | `Join::log_file_size` | |
 //! | 0.1.5 | | `LacksConfirmed`, on which a master closes the connection |
 //!
-//! Times are ms since the start of the master's machine.
+//! Times are ms since the start of the master's machine. The slave echoes them in `Ack`. An acknowledgement promises an
+//! elected master that the slave will not take over for a while (a *lease*), and the master counts that period from the
+//! echoed time, on its own clock.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use minimq_protocol::acl_signature::Proof;

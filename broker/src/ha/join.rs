@@ -1,5 +1,10 @@
-//! The replication handshake between a mini-MQ slave and its master: the slave proves who it is, the master describes
-//! its commit log, and the slave says from which offset it wants the log.
+//! The replication handshake between a mini-MQ slave (`join`) and its master (`admit`):
+//!
+//! 1. The slave sends the offset −1, and the master answers with a `Greeting`, which has a random challenge.
+//! 2. The slave sends `Join`, which says who it is. If it has an account, it signs that and the challenge.
+//! 3. The master describes its commit log in `MasterLog`, and `join` returns. Instead the master may send `Refuse`, or
+//!    `Restore` if it must first copy the end of its log back from a slave after a power cut.
+//! 4. The caller of `join` compares the logs, and requests an offset with `StartAt`. The master registers the slave.
 //!
 //! Both sides exchange *epochs*, the numbered terms of masters. The store's `take_part` returns its replication state
 //! (its id, its epochs and the last saved in-sync members), and creates that state on first use.
@@ -188,8 +193,9 @@ impl Replication {
             )));
         }
         // This master has had a power cut, and must first copy the end of its log back from a slave; `MasterRestores`
-        // tells the caller to do that. Normally any slave will do. But a master that cannot accept messages without a
-        // slave loses nothing by waiting, so it accepts only one that was last in sync.
+        // tells the caller to do that. Normally any slave will do. But with `minInSyncReplicas` above 1, the master
+        // could not accept messages alone anyway. It then waits for a slave that was last in sync, if it knows of one,
+        // and refuses the others.
         if self.log.must_restore() {
             let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
             let restores_from_any_slave = epoch_state.in_sync.is_empty()
@@ -209,7 +215,8 @@ impl Replication {
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
-        // Only a slave that is recent enough to send its file size understands the feature flags.
+        // Tell the slave that this master checks the client's permissions on forwarded requests, and whether it uses
+        // `quickFailover`. Only a slave that is recent enough to send its file size understands these flags.
         if join.log_file_size.is_some() {
             master_log.features.checks_forwarded = true;
             master_log.features.has_short_lease = self.role.quick_failover;

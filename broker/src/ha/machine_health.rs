@@ -1,7 +1,12 @@
 //! Detects faults of this broker's machine: its disk hangs or is slow, or its slaves could not reach it.
 //!
-//! The broker itself notices a hung disk. For the other faults, the name servers compare the heartbeats of a broker set
-//! (a master and its slaves), and answer with a *verdict*: the ids of the slow and the unreachable members.
+//! The broker itself notices a hung disk. The other faults are found by comparing the members of a broker set (a master
+//! and its slaves):
+//!
+//! 1. Each member puts a `health_sample` into its heartbeats to the name servers.
+//! 2. The name servers answer with a *verdict*: the ids of the slow and the unreachable members (`set_verdict`).
+//! 3. `machine_fault` looks for this broker's id in the verdict, and `check_machine_health` reacts when the result
+//!    changes.
 //!
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
@@ -75,7 +80,9 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// The disk and network measurements for the heartbeat to the name servers.
+    /// The measurements for the heartbeat to the name servers: whether this is an *isolated* master (it needs a slave,
+    /// and holds a lease from none), how long the disk has been stalled, and the recent fsync times. The times are
+    /// included only with `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {

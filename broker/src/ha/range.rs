@@ -1,6 +1,14 @@
 //! Pure functions with which a slave decides from which offset it copies its master's commit log, and whether its own
-//! log is a prefix of the master's. They compare bytes, and with a mini-MQ master also epochs: the numbered terms of
-//! masters, each with its start offset.
+//! log is a prefix of the master's. On each connection:
+//!
+//! 1. `CopyStart::by_range` or `by_epochs` chooses a start before the end of the slave's log, so that the master
+//!    resends bytes that the slave already has. `by_epochs` also compares *epochs*, which only a mini-MQ master
+//!    reports: the numbered terms of masters, each with its start offset.
+//! 2. `CopyStart::compare` checks the resent bytes against the slave's. If all are equal, the slave appends what
+//!    follows.
+//! 3. If they differ, the slave needs the *first* offset of difference, to truncate its log there. A difference near
+//!    the start of the compared range may not be the first, so the result is `CompareMore`, and the slave tries again
+//!    with a larger `compare_len`.
 
 use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
@@ -119,7 +127,8 @@ pub(super) struct CopyStart {
     pub(super) local: LogBounds,
     /// The first offset to request. 0 lets the master choose.
     pub(super) from: i64,
-    /// Number of equal bytes after `from` that is taken as proof that the logs do not differ earlier.
+    /// A difference counts as the first one between the logs if at least this many equal bytes lie between `from` and
+    /// it.
     min_match_len: i64,
     /// Whether the epochs show that the slave's log is a copy of the master's.
     is_same_log: bool,
@@ -168,9 +177,10 @@ impl CopyStart {
     ) -> Result<Self, LogMismatch> {
         let first = master.first;
         let end = master.end;
-        // If the logs do not overlap, there are no bytes to compare. The slave has either been offline for long or
-        // holds the log of an unrelated master, and having no epoch in common shows the latter. But a master keeps only
-        // its last `MOST_EPOCHS` epochs, so if its list is full, it may have dropped the common one.
+        // The slave's log ends where the master's begins, or earlier, so there are no bytes to compare. The slave has
+        // either been offline for long or holds the log of an unrelated master, and having no epoch in common shows the
+        // latter. But a master keeps only its last `MOST_EPOCHS` epochs, so if its list is full, it may have dropped
+        // the common one.
         let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !local.is_empty()
             && local.end <= first

@@ -1,7 +1,14 @@
 //! A background task that repairs corrupt parts of the commit log with copies from the other members of the broker set
 //! (a master and its slaves).
 //!
-//! The store lists these parts in `damage()`. A part is *undecided* until it is repaired or given up as lost.
+//! A reader that meets an invalid record only reports its offset. Each round verifies those reports, and the store
+//! lists the confirmed parts in `damage()`, together with those that recovery found at startup. For each part that is
+//! still *undecided*, the round looks for an intact copy, with one of three results:
+//!
+//! - `Copy`: there is one, and the log is repaired with it.
+//! - `Wait`: a member that may have one has not answered, or the local disk may yet recover. The next round tries
+//!   again.
+//! - `GiveUp`: no member has one, or the operator has set `skipDamagedRecords`. Readers skip the part.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +53,9 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Verifies the log from a connecting slave's start offset on, and waits briefly for any repair. A slave that has
-    /// received a corrupt record reconnects at an offset a little before that record, so this is how the master finds
-    /// the corruption.
+    /// Called on a master when a slave connects. A slave checks the records that it receives, and after a corrupt one
+    /// reconnects at an offset a little before it. So the master verifies its log from the slave's start offset `from`
+    /// on, and waits briefly for any repair, in order not to send the same corrupt record again.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so corruption on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
@@ -105,8 +112,9 @@ impl Replication {
                 RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
-                    // A part in any state but `Waiting` was found by startup recovery, which built the consume queues
-                    // without its messages. Request a restart of the broker to add them, and wait for it.
+                    // The state `Waiting` means that the part was found while the store was open, so the consume queues
+                    // have its messages. Any other part was found by startup recovery, which built the queues without
+                    // them. Request a restart of the broker to add them, and wait for it.
                     if part.state != DamageState::Waiting {
                         tracing::warn!(
                             "this broker starts again to add the repaired messages to its queues"

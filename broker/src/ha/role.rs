@@ -11,6 +11,16 @@
 //!    └───────────────────────┴──── another one is master ──┴───────────┘
 //! ```
 //!
+//! The usual sequences of events are:
+//!
+//! * Failover with elections: `Committed` names this slave as master. It stops replicating, notifies the old master
+//!   (which gets `Replaced`), and leads at the first `Tick` after the lease described below has ended.
+//! * Planned handover with elections: `StepDown` blocks the master's writes. At `Drained` it becomes a slave, and the
+//!   name servers elect again.
+//! * Handover with configured roles (`mqadmin electMaster`): the master gets `Pause`, and the slave catches up. Then
+//!   the master gets `Yield`, and the slave `Promote`. If `Resume` or the end of the pause comes first, the master
+//!   continues.
+//!
 //! With elections, two rules keep an old and a new master from acknowledging messages at the same time. Neither
 //! involves the name servers:
 //!
@@ -372,9 +382,12 @@ impl RoleMachine {
         })
     }
 
-    /// Whether this broker has lost messages in a power cut, and may have been elected on a heartbeat from before that.
-    /// Name servers that know of the loss elect this broker only as a last resort, with no other broker in sync. So a
-    /// larger in-sync set shows that they did not know.
+    /// Whether this broker must decline its election, because the name servers may not know that it has lost messages.
+    ///
+    /// A power cut can destroy messages that this broker has acknowledged (`is_intact` is false). The name servers may
+    /// then elect it on a heartbeat from before the cut, although another broker still has those messages. If they knew
+    /// of the loss, they would elect it only as a last resort, as the sole member of the in-sync set. So a larger
+    /// in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
         // The first state received after a start may have been committed before the power cut, whatever its in-sync
         // set. Epoch 1 is exempt, since nothing was acknowledged before it.

@@ -6,6 +6,14 @@
 //! An *epoch* is one master's term. With each acknowledgement a slave grants its master a *lease*, a promise not to
 //! become master for some time. The *journal* is the metadata changes that a broker stores in its log.
 //!
+//! Each `World::step` runs one random stage of these two flows, so they interleave freely:
+//!
+//! * A write: `send_client_request` appends to the master's log, `replicate_to_slave` copies it, and `deliver_acks`
+//!   tells the master. After every step, `answer_replicated_requests` answers the clients.
+//! * An election: `send_heartbeats` informs the name servers, their leader decides in `propose_commands`, and
+//!   `commit_command` stands in for Raft. A later heartbeat's answer brings the result to the broker's `RoleMachine`
+//!   (`apply_role_event`), whose actions `execute_action` carries out.
+//!
 //! Each seed gives another schedule of requests (`clients`), kills, power cuts, handovers, partitions and late answers.
 //! These invariants must hold after each step:
 //!
@@ -114,10 +122,10 @@ impl SimulatedBroker {
     }
 }
 
-/// How many entries two logs have in common.
+/// The length of two logs' common prefix. An epoch has only one writer, so the logs are equal up to the last position
+/// at which their epochs are equal.
 fn common_prefix_len(left: &[Entry], right: &[Entry]) -> usize {
     let last = left
-        // Two logs are equal up to the last position at which their epochs are equal.
         .iter()
         .zip(right)
         .rposition(|(a, b)| a.epoch == b.epoch);
@@ -149,6 +157,7 @@ struct World {
     partitions: BTreeSet<(usize, usize)>,
     /// `minInSyncReplicas`.
     min_in_sync: usize,
+    /// The log up to the last request that any master has answered. Each later master's log must begin with it.
     acknowledged: Vec<Entry>,
     /// The master of each epoch.
     masters: BTreeMap<i64, usize>,
@@ -269,12 +278,15 @@ impl World {
         self.time.as_millis() as i64
     }
 
-    /// Mirrors `Replication::change_role`. Returns whether the broker accepted the event.
+    /// Passes an event to a broker's role state machine and executes the resulting actions, as
+    /// `Replication::change_role` does. Returns whether the broker accepted the event.
     fn apply_role_event(&mut self, id: usize, event: Event) -> bool {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
             return false;
         }
+        // Before it gets an election result, the state machine must know whether the log is intact, and the new epoch
+        // must be on disk.
         if let Event::Committed(committed) = &event {
             broker
                 .role_machine
@@ -303,9 +315,11 @@ impl World {
                     .and_then(|mut writer| writer.write_buffered());
                 broker.disk.log.0.borrow_mut().max_entries = 0;
             }
-            // `Event::Drained` comes in a later step.
+            // A real master now waits for its slaves to catch up. Here a random later step ends the wait with
+            // `Event::Drained`.
             Action::Drain => {}
             Action::Demote => self.demote(id),
+            // A simulated broker's address is its index.
             Action::Follow { master, .. } => {
                 let master = master.clients.parse().ok();
                 if std::mem::replace(&mut broker.master, master) != master {
@@ -584,7 +598,8 @@ impl World {
     /// The leader of the name servers proposes commands, which may be committed later.
     fn propose_commands(&mut self) {
         let now = self.time_ms();
-        // The leader has been receiving heartbeats since time 0, and unclean elections are off.
+        // `news` derives commands from the heartbeats. Its last arguments: the leader has been receiving heartbeats
+        // since time 0, and unclean elections are off.
         let commands = self.servers[self.leader]
             .heartbeats
             .news(&self.sets, now, 0, false);

@@ -4,6 +4,14 @@
 //!
 //! Normally a slave gets these tables from the *journal*, the records of metadata changes in the replicated commit log.
 //! Polling is only for masters that write no journal: RocketMQ 4.9.8, and mini-MQ up to 0.1.1.
+//!
+//! Polled tables and the replicated log arrive independently, so either may be ahead. That matters if this slave
+//! becomes master:
+//!
+//! * The log may have messages of a topic that the tables lack. `add_missing_topics` gives it default settings.
+//! * A consumer offset may lie beyond the end of its queue. `lower_offsets_beyond_ends` sets it back.
+//! * A delay or transaction offset may say that a message was delivered, although the log lacks that delivery. So these
+//!   offsets are applied only once the log has reached the master's end.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -210,8 +218,8 @@ impl Replication {
         Ok(unreached_end)
     }
 
-    /// Requests all tables concurrently. Returns the results of copying topics and groups, and the raw consumer offsets
-    /// and delay offsets.
+    /// Requests all tables concurrently. Topics and groups are applied at once, and the first two results are theirs.
+    /// The consumer offsets and delay offsets are returned raw, so that the caller can first wait for the log.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
@@ -290,7 +298,8 @@ impl Replication {
     }
 
     async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        // Messages of a deleted topic lie before this offset. If the topic was created again, its new messages lie after it.
+        // Take the log's end before fetching the table. If the table lacks a topic, its old messages lie before this
+        // offset. A message after it may belong to a new topic of that name, whose queues must stay.
         let end = self.store.log().max_offset().get();
         let answer = self.fetch_table(master, MasterTable::Topics).await?;
         let (version, topics) = TopicConfig::read(&answer)?;

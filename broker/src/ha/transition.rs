@@ -5,8 +5,20 @@
 //! A broker set is a master and its slaves; in an "elected" set the name servers choose the master, and each election
 //! begins a new epoch. The journal is the sequence of metadata changes in the commit log, from which the metadata
 //! "tables" are built; a master writes it, and a slave applies it. A lease is the time after a slave's acknowledgement
-//! in which that slave must not become master. On the services, `lead` and `follow` switch to the master and the slave
-//! role.
+//! in which that slave must not become master.
+//!
+//! `change_role` passes an `Event` to the state machine, and `execute_action` carries out each `Action` that it
+//! returns. The usual sequences are:
+//!
+//! - This slave is elected: `SetInSyncSlaves`, `StopFollowing`, `NotifyPredecessor`. Once its lease has ended:
+//!   `BeginEpoch`, `Lead`.
+//! - An operator promotes this slave: `StopFollowing`, `BeginEpoch`, `Save`, `Lead`.
+//! - This elected master hands over: `BlockWrites`, `Drain` (its slaves get the end of the log), `Demote`.
+//! - This master learns that another broker was elected: `BlockWrites`, `Demote`, `Follow`.
+//! - This master pauses for a promotion that is then given up: `BlockWrites`, `UnblockWrites`.
+//!
+//! From `BlockWrites` on, clients with an old route may still call this broker. `forwarding` passes their requests to
+//! the successor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -261,13 +273,15 @@ impl Replication {
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
         if let Event::Committed(committed) = &event {
-            // Demote before the epoch is saved: a replaced master has to forward requests even if its disk hangs or is
-            // full.
+            // A name server has sent the set's state, as committed through Raft. If another broker is master there,
+            // demote this one before the epoch is saved: a replaced master has to forward requests even if its disk
+            // hangs or is full.
             let replacement = self.role.machine.lock().demotion_event(committed);
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
-            // Prepare the state machine: set whether the log is complete, and persist a new epoch before acting on it.
+            // Tell the state machine whether the log still has all that this broker has acknowledged; if not, it may
+            // decline its election. Then persist a new epoch, so that the broker cannot begin it again after a restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_corruption().is_none();

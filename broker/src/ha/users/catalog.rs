@@ -1,5 +1,12 @@
 //! Applies the ACL users of the catalog (the cluster-wide metadata that the name servers keep) to a master's
 //! `users.json`. The slaves then receive them like any other change of the users.
+//!
+//! The file records the catalog revision from which it was written, and a digest that reveals later edits by hand
+//! (`are_edited`). Applying the catalog reverts such edits, except for changed passwords, which the broker submits to
+//! the catalog.
+//!
+//! The *active* users, which access control enforces, are replaced as a whole at each change. `applied_from_catalog`
+//! points to the last version that equalled the catalog's, so comparing pointers shows whether they have changed since.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +17,7 @@ use minimq_protocol::internal::catalog::content::Content;
 use super::ReplicatedUsers;
 
 impl ReplicatedUsers {
-    /// Whether the active users (those that access control enforces now) are exactly those that were last applied from
-    /// a catalog.
+    /// Whether the active users are exactly those that were last applied from a catalog.
     pub(crate) fn match_catalog(&self) -> bool {
         let active = Arc::downgrade(&self.active());
         self.state.lock().applied_from_catalog.ptr_eq(&active)

@@ -4,8 +4,17 @@
 //! change, the master appends a no-op *marker* record to the log, and the answer waits for that record. A slave stores
 //! the new users before it acknowledges the marker.
 //!
-//! Admin tools may send the same request to a master and all its slaves, so repeats of the last request are recognised
-//! and applied once.
+//! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If it
+//! has replaced the sender's own password, the repeats even have an invalid signature, and should still succeed. A
+//! repeat of the last request is therefore recognised by its hash, in two steps:
+//!
+//! 1. `was_changed_by` compares only the hash that `begin_change` has recorded. A match lets the request reach its
+//!    handler even if access control refuses it.
+//! 2. There, `is_repeat` checks the record of `end_change`: the hash is the same, the change is recent, and the users
+//!    have not changed since. `change_local_users` then succeeds without applying the request again.
+//!
+//! A `request` of `None` never counts as a repeat. It stands for a request that tools do not send to each broker, or
+//! that cannot revoke a right.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -1,6 +1,13 @@
 //! Keeps a new, empty broker from becoming master before it has received the ACL users of its broker set (a master and
 //! its slaves). With only the users from its configuration, it would lock out the real users, and accept an initial
 //! password that has since been changed.
+//!
+//! In a brand-new set, however, all brokers are like that, and one must be elected. So a broker is blocked only once an
+//! election result shows that the set has had a master (`set_had_master`). There are three checks:
+//!
+//! - `has_users_to_lead` decides whether the broker's heartbeats offer it for election.
+//! - `admit_election_result` ignores an election that the broker has won nevertheless.
+//! - `promotion_blocker` refuses a promotion by an operator, without waiting for an election result.
 
 use std::sync::atomic::Ordering;
 

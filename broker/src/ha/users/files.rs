@@ -12,12 +12,15 @@ use minimq_common::atomic_file::write_private_with_backup;
 /// Name of a quarantined copy, without its sequence number.
 const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
-/// Identifies the users that a broker has last sent to a slave, or received from a master. Used only to decide whether
-/// to quarantine the file.
+/// Identifies the users that a broker has last sent to a slave, or received from a master.
+///
+/// When a slave gets different users from its master, this tells it whether its own may be overwritten without a
+/// quarantined copy. They may if they still match `digest`, so that nobody has changed them here, and the incoming
+/// revision has a higher `number`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
     /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
-    /// sent these users. So a slave that has replicated the log beyond this number has received these users.
+    /// sent these users, so that revisions can be compared with log offsets; see `unconfirmed`.
     pub(super) number: i64,
     /// A hash of the users.
     pub(super) digest: String,
@@ -25,6 +28,10 @@ pub(super) struct Revision {
 
 impl Revision {
     /// Returns this revision with a digest that matches no users, so that the current users count as local changes.
+    ///
+    /// After a failover, a slave may find that the new master lacks its log from some offset on. If `number` is at or
+    /// above that offset, the master may lack these users too. The slave then calls this, so that they are quarantined
+    /// before the master's replace them.
     pub(super) fn unconfirmed(self) -> Self {
         Self {
             digest: "unconfirmed".to_owned(),
@@ -62,7 +69,8 @@ impl UserFiles {
         *current = Some(new);
     }
 
-    /// Copies `users.json` before the `incoming` users replace it, unless an equal copy exists.
+    /// Copies `users.json` before it is replaced, unless an equal copy exists. The `incoming` users serve only to name
+    /// their source in the warning.
     pub(super) fn quarantine(&self, incoming: &Users) -> io::Result<()> {
         let content = match fs::read(&self.users) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

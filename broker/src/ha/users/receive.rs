@@ -1,8 +1,15 @@
 //! The slave's side of replicating ACL users: receives the master's users on the replication connection, and stores
 //! them in `users.json` before the log that follows them is appended. Local edits of that file are reverted.
 //!
+//! The loop that reads the connection drives a `UserReceiver`:
+//!
+//! 1. It calls `receive_part` for each frame with users, and `on_log_data` for each chunk of the log.
+//! 2. It calls `store`, but only once the slave's log is known to match this master's.
+//! 3. While it waits for more data, it also awaits `wait_for_local_edit`, after which `store` writes the users again.
+//!
 //! Each state of the users that a master sends has a *revision* number, derived from the end offset of its commit log
-//! at that time. To *quarantine* the local file is to keep a backup copy before overwriting it.
+//! at that time. The slave records the number and a digest of what it has stored. If the local users may have changes
+//! that the master never had, their file is *quarantined*: a backup copy is kept before it is overwritten.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -177,8 +184,9 @@ impl<'b> UserReceiver<'b> {
     }
 
     /// Requests the users from a master of an earlier release, which does not replicate them. In a rolling upgrade,
-    /// this slave becomes master next. Without the old master's users, it would then overwrite them with its own.
-    /// Returns `None` if the master's address is unknown or it has no ACL 2.0.
+    /// this slave becomes master next, and replicates its users to the old master. Unless it has fetched the old
+    /// master's users first, those would be overwritten. Returns `None` if the master's address is unknown or it has no
+    /// ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master_addresses) = self.ha.master.places() else {
             return Ok(None);
@@ -229,8 +237,9 @@ impl ReplicatedUsers {
         self.control.poll();
         let local = self.active();
         let local_digest = local.digest();
-        // The catalog is the cluster-wide metadata at the name servers. Check whether both sides have their users from
-        // it, with no local edit on this side.
+        // Users can also come from the catalog, the cluster-wide metadata at the name servers, whose revisions are
+        // unrelated to `number`. Check whether both sides have their users from the same catalog, with no local edit on
+        // this side.
         let is_of_same_catalog = master_users
             .catalog_version()
             .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());
@@ -244,8 +253,8 @@ impl ReplicatedUsers {
             master_users = Users::clone(&local);
         }
         let digest = master_users.digest();
-        // No backup copy (quarantine) is needed if the local users came from the catalog, are an unchanged earlier
-        // revision from a master, or are a new member's initial users.
+        // No quarantine is needed if the local users came from the catalog, are an unchanged earlier revision from a
+        // master, or are only those that a new slave has created at its startup.
         let has_no_local_changes = match &state.revision {
             _ if is_of_same_catalog => true,
             Some(last) => last.digest == local_digest && last.number < number,

@@ -45,9 +45,10 @@ impl ReplicatedUsers {
         let number = match &state.revision {
             None => 1,
             Some(last) if last.digest == digest => last.number,
-            // Number a new revision with at least the commit log's end offset. When a slave later truncates its log
-            // after a failover, a revision above the truncation point tells it that its users stem from the discarded
-            // history.
+            // The users have changed. They are not in the commit log, so truncating the log after a failover does not
+            // undo a change of them. To tie the two together, the revision number is at least the log's end offset. For
+            // example, a slave that has revision 900 and truncates its log at 800 knows that its users stem from the
+            // discarded history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
@@ -79,8 +80,8 @@ impl Snapshot {
     }
 }
 
-/// Sends the users on one replication connection. Holds `None`, and does nothing, unless both master and slave have ACL
-/// users enabled.
+/// Sends the users on one replication connection: `changed` waits until there is something to send, and
+/// `send_if_changed` sends it. Holds `None`, and does nothing, unless both master and slave have ACL users enabled.
 pub(in crate::ha) struct UserSender(Option<Subscription>);
 
 struct Subscription {
@@ -90,6 +91,8 @@ struct Subscription {
 }
 
 impl UserSender {
+    /// `account` is the one with which the slave has authenticated. Even if the slave wants no users, its account is
+    /// added to `slave_accounts`, from which the master learns which accounts replication depends on.
     pub(in crate::ha) fn new(
         users: Option<&Arc<ReplicatedUsers>>,
         account: Option<&Arc<SlaveAccount>>,
