@@ -1,8 +1,15 @@
 //! Tracks whether this broker's metadata tables have caught up with the catalog, the cluster-wide settings that the
 //! name servers keep. A broker set (a master and its slaves) that has *joined* the catalog keeps a copy of it.
 //!
-//! The `catalog` module advances the `Phase`. Other services read it to decide whether to serve clients, and whether
-//! filters and retention may drop messages, which would be irreversible if their settings were outdated.
+//! After a start or a failover, that copy may be outdated, so the broker normally begins in `Phase::Waiting`. The
+//! `catalog` module then calls `advance` to move it on:
+//!
+//! - to `Current`, once it has caught up or the cluster turns out to have no catalog;
+//! - to `Stale` in the meantime, if it serves from its copy without waiting longer;
+//! - to `AdminsOnly`, if there is a catalog that its set has not joined.
+//!
+//! Other services read the phase to decide whether to serve clients, and whether filters and retention may drop
+//! messages, which would be irreversible if their settings were outdated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -107,8 +114,9 @@ impl CatalogCatchUp {
         self.is_current.load(Ordering::Acquire)
     }
 
-    /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. False after a
-    /// restart, before which its tables may have been edited by hand.
+    /// Whether this master is in `Phase::Waiting` after a failover, having been caught up as a slave. It may then serve
+    /// after a quick comparison of versions, before it has read the whole catalog. A restarted broker may not, because
+    /// its tables may have been edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
     }
@@ -132,7 +140,7 @@ impl CatalogCatchUp {
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
         // Begin a term on the first news of a catalog that this set has not joined. Requests wait only if the news
-        // comes at startup.
+        // comes with the first answer, at startup.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()

@@ -2,8 +2,17 @@
 //! built. A *snapshot* is a full copy of the tables in the journal. The log must be kept from the latest snapshot on,
 //! so old log files can be deleted only after a newer snapshot is written.
 //!
-//! On each tick, a slave applies new records, and a master writes buffered offset commits and, when due, a snapshot.
-//! Both keep retention from deleting log files that are still needed.
+//! On each tick, a background task calls:
+//!
+//! 1. `advance_retention`, which tells the store which log files are still needed.
+//! 2. `has_work`, and stops there if nothing is to be done.
+//! 3. `maintain`, on a blocking thread. A slave applies new journal records. A master writes a snapshot if one is due,
+//!    and then the buffered offset commits.
+//! 4. `record_tick_outcome`, with the result.
+//!
+//! A broker without a snapshot may have imported its tables from the JSON files in `config/`. `is_from_log` is true
+//! once the journal alone is enough to rebuild the tables. The JSON files are then *marked as exports*: their checksums
+//! are recorded, and a later start does not import them unless they have changed.
 
 use std::sync::atomic::Ordering;
 
@@ -54,9 +63,11 @@ impl Log {
 
     /// Lets retention delete the log up to the lowest offset that the snapshot, the archive or other users need.
     ///
-    /// `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it. `others_keep_from`
-    /// is called with the offset up to which the log is flushed and replicated, and returns the first offset that the
-    /// other users need.
+    /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
+    /// - `others_keep_from` is called with the offset up to which the log is flushed and replicated. It returns the
+    ///   first offset that the other users need: undelivered delayed or timed messages, and open transactions.
+    ///
+    /// Does nothing if another thread holds the journal's lock.
     pub(crate) fn advance_retention(
         &self,
         reserve: impl FnOnce(i64),
@@ -91,8 +102,6 @@ impl Log {
         if self.tick_error.lock().is_some() {
             return true;
         }
-        // Once the tables come from the log, a tick has to mark the JSON files in `config/` as mere exports, so that no
-        // start imports them.
         let exports_need_marking = !self.journal.log().exports.is_covered_by_journal();
         match self.journal.activity() {
             Activity::Busy => true,
@@ -105,8 +114,8 @@ impl Log {
                 read_to,
                 is_from_log,
             } => {
-                // There is also work if a master's journal is not writable yet, or if the journal's queue has unread
-                // records.
+                // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
+                // has work. A slave has work if the journal's queue has unread records.
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_need_marking
                     || !self.config.get().is_slave()

@@ -18,9 +18,14 @@ use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
 impl Log {
-    /// Makes a purge final in the archive, where messages below the topic's low watermark are otherwise kept for a
-    /// grace period. With `before_ms`, affects only the messages stored before that time. The result lets the caller
-    /// wait until the change is durable.
+    /// Makes a purge final in the archive. The caller has already raised the topic's low watermark, but archived
+    /// messages below it would stay recoverable for a grace period, like expired ones.
+    ///
+    /// With `None`, everything below the watermark becomes unrecoverable. The caller passes the purge's time as
+    /// `before_ms` if expiry may already have moved the watermark past that time. Archive segments that begin at or
+    /// after it then stay recoverable.
+    ///
+    /// The result lets the caller wait until the change is durable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,

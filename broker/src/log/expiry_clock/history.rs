@@ -1,5 +1,9 @@
-//! The content of `clock.txt`: what a broker remembers about its wall clock across restarts, so that a clock step (a
-//! jump) does not make retention delete messages early.
+//! The content of `clock.txt`: what a broker remembers about time across restarts.
+//!
+//! If the wall clock *steps* (jumps) forward, stored messages look older than they are, and retention would delete them
+//! early. After a step, the broker therefore distrusts its clock, and collects further steps in a `ClockStep`. When the
+//! step is undone or a probation time has passed, it trusts the clock again, and turns what remains of the steps into
+//! `Corrections` of the messages' ages.
 
 use crate::state::{Correction, Corrections};
 
@@ -15,9 +19,10 @@ pub(super) struct ClockHistory {
     /// A random id that identifies this broker's corrections when they are replicated between master and slaves.
     pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
-    /// The `fileReservedTime` with which the broker last ran.
+    /// The `fileReservedTime` with which the broker last ran, by which the next start recognises a deliberate change.
     pub(super) retention_hours: Option<i64>,
-    /// An upper bound on when an ordered consumer last renewed a queue lock. `None` if no queue is locked.
+    /// An upper bound on when an ordered consumer last renewed a queue lock. Renewals are not in the commit log, so
+    /// after a restart an unreplicated broker counts its locks as renewed at this time. `None` if no queue is locked.
     pub(super) locks_renewed_ms: Option<i64>,
 }
 
@@ -35,9 +40,10 @@ pub(super) struct Boot {
 pub(super) struct ClockStep {
     /// The end of the log before the first step.
     pub(super) log_offset: i64,
-    /// The sum of the steps.
+    /// The sum of the steps, forward ones being positive. Records before `log_offset` look too old by this much.
     pub(super) total_ms: i64,
-    /// The lowest value that the sum has had.
+    /// The lowest value that the sum has had. Records from `log_offset` on may have been stored at that point, so they
+    /// look too old by at most `total_ms - lowest_ms`.
     pub(super) lowest_ms: i64,
 }
 

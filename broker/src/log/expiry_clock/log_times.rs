@@ -1,10 +1,15 @@
 //! Decides which part of the commit log is kept for longer than this broker's retention setting, `fileReservedTime`,
 //! because it was written under a longer one. This file does no I/O.
 //!
-//! Masters record a list of `RetentionPeriod`s in the replicated metadata, so that a failover or a restore does not
-//! shorten the retention. A period keeps the log below the offset `end_offset` for `hours`. The last period is *open*
-//! (`end_offset` is `OPEN`), and also covers future messages; the others are *closed*. `is_set_by_admin` marks a period set by
-//! an admin request instead of a configuration file.
+//! Suppose that a master keeps messages for 168 hours, and a broker configured with 72 takes over at log offset 5000.
+//! It must not delete the older messages early. So masters record a list of `RetentionPeriod`s in the replicated
+//! metadata, each of which keeps the log below `end_offset` for `hours`. Here the list becomes:
+//!
+//! 1. 168 hours below offset 5000. This period is *closed*.
+//! 2. 72 hours without an end (`end_offset` is `OPEN`). This last period is *open*, and covers future messages too.
+//!
+//! A restore from a backup is handled alike. A deliberate change of the setting does apply to existing messages.
+//! `is_set_by_admin` marks a period that was set by an admin request instead of a configuration file.
 
 use std::ops::Range;
 
@@ -31,8 +36,9 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// Set after an admin request has changed `fileReservedTime`, to the periods recorded at that moment. While the
-    /// recorded periods still equal these, the request is not recorded yet, and overrides them.
+    /// The recorded periods that an admin request has overridden by changing `fileReservedTime`; `None` without such a
+    /// request. The request takes effect before it is recorded. As long as the recorded periods equal these, they
+    /// predate the request and are ignored.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 

@@ -1,6 +1,13 @@
-//! The clock by which retention expires log files, messages and archived data (`docs/reference/retention.md`). Expiry
-//! is suspended while the wall clock seems wrong. A *correction* marks a part of the log as younger than its timestamps
-//! say. Corrections and retention periods are replicated through the *journal*, the metadata records in the commit log.
+//! Decides how old log files, messages and archived data are, for retention (`docs/reference/retention.md`). Simply
+//! comparing timestamps with the wall clock could delete data too early, so there are three safeguards:
+//!
+//! * While the wall clock seems wrong, for example after a jump, expiry is *suspended*.
+//! * A *correction* marks a part of the log as younger than its timestamps say: the clock was behind when it was
+//!   written, or it comes from a backup.
+//! * A *retention period* records under which `fileReservedTime` a part of the log was written, so that a new master
+//!   with a lower setting does not delete that part sooner.
+//!
+//! Corrections and retention periods are replicated through the *journal*, the metadata records in the commit log.
 //!
 //! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
 //! until when ordered consumers renewed their queue locks, so that the locks can expire on time after a restart.
@@ -52,6 +59,7 @@ pub(crate) struct ExpiryClock {
     store: Arc<Store>,
     file: SavedFile,
     monitor: Mutex<ClockMonitor>,
+    /// The corrections and retention periods that the journal has recorded.
     expiry_state: Arc<ExpiryTable>,
     retention_origin: Mutex<RetentionOrigin>,
     locks: Arc<QueueLocks>,
@@ -89,6 +97,9 @@ impl ExpiryClock {
         }
         // A restore from a backup leaves the marker file `RESTORED`.
         let is_restored = settings.store.store_path_root_dir.join(RESTORED).exists();
+        // Who wrote the existing log decides what a lower `fileReservedTime` means. If it was this broker's last run,
+        // the operator has lowered it on purpose, and it may apply to existing messages. Another broker's messages keep
+        // their retention.
         let predecessor = match history.as_ref().and_then(|history| history.retention_hours) {
             Some(hours) => Predecessor::LastRun { hours },
             None if is_restored => Predecessor::OtherBroker,
@@ -158,15 +169,19 @@ impl ExpiryClock {
         };
     }
 
-    /// The retention periods that apply to this broker.
+    /// The retention periods that apply to this broker. A master combines the recorded periods with its own setting. A
+    /// slave that may be elected follows all of them. Any other slave may deliberately keep less than its master is
+    /// configured to.
     fn retention_periods(&self) -> Vec<RetentionPeriod> {
         let config = self.config.to_arc();
         let recorded = self.expiry_state.retention_periods();
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // `overridden` is a copy of the recorded periods that an admin request replaces. Once the recorded periods have
-        // changed, clear it. Otherwise it would apply again if the same periods were recorded later.
+        // An admin request that changes `fileReservedTime` takes effect before the journal records it. To bridge that
+        // time, `overridden` holds the periods from before the request, and the request wins while they are still the
+        // recorded ones. Clear it once they have changed, or it would apply again if the same periods were recorded
+        // later.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)

@@ -1,5 +1,14 @@
-//! A master writes its `fileReservedTime` and its clock corrections (parts of the log that are younger than their
-//! timestamps say) to the replicated metadata journal, so that its successor expires no message early.
+//! Writes what a master knows about message expiry to the *journal*, the replicated metadata records in the commit log.
+//! Its successor may have other settings and another clock, and would otherwise expire messages early. There are two
+//! kinds of `ExpiryEdit`:
+//!
+//! - *Retention periods*: the `fileReservedTime` that applies to each part of the log. If the configuration lowers it,
+//!   older messages can keep the longer time, so there may be several periods.
+//! - *Corrections*: parts of the log that were written while the clock was behind, and so are younger than their
+//!   timestamps say. The clock *monitor* detects them.
+//!
+//! `expiry_clock` has the current values, and the table `expiry` has the *recorded* ones. Once a second, a master
+//! writes those that differ.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +40,8 @@ impl Log {
         );
     }
 
-    /// Called after an admin request has set `fileReservedTime`. The value applies at once, even if it is written to
-    /// the journal only later.
+    /// Called after an admin request has set `fileReservedTime`, which overrides the recorded periods. Marking them as
+    /// `overridden` makes the new value apply at once, even if the write fails and a later tick has to repeat it.
     pub(crate) fn on_retention_set_by_request(&self) {
         let recorded = self.tables().expiry.retention_periods();
         self.expiry_clock.retention_origin.lock().overridden = Some(recorded);
@@ -73,14 +82,16 @@ impl Log {
         let mut writer = self.writer()?;
         for edit in self.pending_expiry_edits() {
             if !writer.is_from_log() {
-                // A broker that was never used keeps its log empty. Its first snapshot will include the edit.
+                // The journal has no snapshot of the tables yet: a broker that was never used keeps its log empty.
+                // Change only the table, so that the first snapshot includes the edit.
                 self.tables().expiry.apply(edit);
                 continue;
             }
             writer.write([Change::Expiry(edit.clone())])?;
             match edit {
                 ExpiryEdit::Corrections { .. } => {
-                    // Let the monitor recognise this record, so that the record itself does not trigger another edit.
+                    // While the clock is behind, the record just written itself extends the last correction, which
+                    // would call for another record, without end. The monitor uses this offset to recognise that case.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(

@@ -1,12 +1,22 @@
 //! Decides whether the wall clock can be trusted for expiring messages, by comparing it with the monotonic clock, the
 //! name servers and the timestamps in the log. This file does no I/O.
 //!
-//! A *step* is a jump of the wall clock. It suspends expiry until it is undone, or until the clock has kept its new
-//! time for a *probation* period.
+//! A message's age is the wall clock minus its timestamp, so a clock that jumps a week ahead would expire a week of
+//! messages early. There are two defences:
 //!
-//! A *correction* says that the timestamps in a range of the log may be up to `behind_ms` too early, and that all those
-//! messages were stored by `latest_ms`. It keeps them from expiring prematurely. Corrections are replicated through
-//! the *journal*, the metadata records in the commit log.
+//! - A *step*, a jump of the wall clock, suspends expiry until it is undone, or until the clock has kept its new time
+//!   for a *probation* period. Further jumps meanwhile are added to the same step. A clock that is ahead of the name
+//!   servers (*skew*) suspends expiry too.
+//! - A *correction* keeps the jump from ageing messages once expiry resumes. It says that the timestamps in a range of
+//!   the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`. Corrections
+//!   are replicated through the *journal*, the metadata records in the commit log.
+//!
+//! Each source of time covers a case that the others miss. The monotonic clock reveals a jump, but only within one boot
+//! of the machine. The name servers reveal a clock that was wrong from the boot on. The log's timestamps show a slave
+//! that its master's clock went back.
+//!
+//! `ClockMonitor::new` judges the time since the last run. After that, the broker calls `observe` whenever it needs
+//! message ages, and `record_name_server_time` when a name server answers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -148,7 +158,7 @@ impl ClockMonitor {
         } else if downtime_ms > SHORT_DOWNTIME_MS {
             // After a reboot, a long downtime cannot be told from a clock jump, so add a correction for it. An earlier
             // start may have added one for the same downtime, and stopped before it trusted its clock. Remove that one
-            // first.
+            // first: it is the one whose downtime also began at `seen_ms`.
             let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
@@ -239,9 +249,10 @@ impl ClockMonitor {
         self.resolve_step(now);
         self.last_sample = now;
         let suspension = self.suspension();
-        // Choose how often to refresh `last_seen_ms`, from which the next start computes its downtime. During a step,
-        // refresh often, because that downtime would be added to the step. During other suspensions, never refresh, so
-        // that a restart does not trust a doubtful time.
+        // Choose how often to refresh `last_seen_ms`. The next start takes all time since then for downtime.
+        //
+        // - During a step: often, because that downtime would be added to the step.
+        // - During other suspensions: never, so that a restart does not trust a doubtful time.
         let save_period_ms = match (self.history.step, suspension) {
             (Some(_), _) => Some(MINUTE_MS),
             (None, Some(_)) => None,
@@ -345,7 +356,8 @@ impl ClockMonitor {
             earlier.latest_ms = earlier.latest_ms.min(latest_ms);
         }
         // Records from before the first jump now seem too old by the sum of all jumps. Records written since then seem
-        // too old by at most the clock's rise from its lowest point.
+        // too old by at most the clock's rise from its lowest point. For example, after jumps of -3 h and +5 h, these
+        // are 2 h and 5 h.
         for (offsets, behind_ms) in [
             (0..step.log_offset, step.total_ms),
             (

@@ -5,6 +5,15 @@
 //!
 //! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
 //! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.
+//!
+//! The files may be ignored only while they are *covered*, that is, while the journal has all their data. The checksum
+//! file has three states:
+//!
+//! * Missing: this release has never run on the store. Every file is foreign.
+//! * With checksums (`mark_covered_by_journal`): the normal state, entered once the journal's copy of the tables is on
+//!   disk.
+//! * Empty (`mark_for_import`): this broker is a slave that polls its tables from a master without a journal. The files
+//!   are then its only copy on disk, so even its own exports must look foreign.
 
 pub(crate) mod legacy;
 

@@ -1,12 +1,19 @@
 //! The storage interface of the *journal* (`JournalLog`), and its implementation on the commit log (`StoreLog`). The
 //! journal holds changes and periodic snapshots of the broker's metadata, as ordinary records in queue 0 of an internal
-//! topic.
+//! topic. Offsets are commit log offsets, unless they are called queue offsets.
 //!
-//! - A *gap* is a journal record that is lost or cannot be applied.
-//! - A *copy* is a record with which the broker delivers or moves a delayed or transactional message. It names its
-//!   original, so the delivery *progress* can be recovered from it.
-//! - The *exports* are the metadata written as RocketMQ's JSON files in `config/`.
-//! - An *epoch* is the part of the log that one master wrote in one term.
+//! Besides appending and reading its records, the journal needs the store for four things:
+//!
+//! - Applying the changes that affect stored messages, such as the deletion of a topic.
+//! - Recovering delivery *progress*. The broker delivers or moves a delayed or transactional message by appending
+//!   a *copy* that names the original, and journals that fact later. If it fails in between, the next master finds the
+//!   copies with `scan_progress`, so that nothing is delivered twice.
+//! - Handling *gaps*: journal records that are lost or cannot be applied. A gap is repaired from a replica
+//!   (`corrupt_range`), or an operator accepts the loss (`accept`).
+//! - Superseding the *exports*, the metadata written as RocketMQ's JSON files in `config/`, which a start may otherwise
+//!   import.
+//!
+//! An *epoch* is the part of the log that one master wrote in one term.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -87,7 +94,8 @@ pub(crate) trait JournalLog {
     /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The range of a record that was the journal's last until recovery truncated it as corrupt.
+    /// The range of the journal's last record, if crash recovery has truncated it as corrupt. No later record reveals
+    /// that gap, so it is remembered in a file.
     fn lost_tail(&self) -> Option<Range<i64>>;
 
     fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError>;
@@ -117,7 +125,8 @@ pub(crate) trait JournalLog {
     /// The deleted topics that still have messages in the log, each with the offset below which they are deleted.
     fn deleted_topics(&self) -> Vec<(String, i64)>;
 
-    /// The queue offset of the oldest half message.
+    /// The queue offset of the oldest half (prepared transactional) message. The journal forgets the ended transactions
+    /// below it.
     fn min_half_offset(&self) -> i64;
 
     /// Records that the journal now includes everything in the exports, so that later starts do not import them.
@@ -130,6 +139,7 @@ pub(crate) struct StoreLog {
     store: Arc<Store>,
     clock: Clock,
     pub(crate) exports: Exports,
+    /// Remembers the lost tail and the accepted gaps across restarts.
     gap_file: Mutex<GapFile>,
 }
 
@@ -182,7 +192,8 @@ impl StoreLog {
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
     }
 
-    /// The body of a corrupt record, if its length fields are still consistent.
+    /// The unverified body of a corrupt record, if its length fields are still consistent. It hints at what was lost,
+    /// and must not be applied.
     pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
         let part = self
             .corrupt_range(gap)
@@ -334,8 +345,9 @@ impl JournalLog for StoreLog {
         let Some(record) = parse_intact_record(&self.store, range.start, bytes) else {
             return Ok(RecordBody::Corrupt);
         };
-        // The broker tags its journal records with a negative value in this field, which `Origin::of` decodes. A
-        // producer's message has 0 or the offset of its earlier half message. Any other value is corruption.
+        // A producer may have sent an ordinary message to the journal's topic. The field `prepared_transaction_offset`
+        // tells the two apart. In a journal record it holds a negative tag, which `Origin::of` decodes. In a producer's
+        // message it is 0 or the offset of an earlier half message. Any other value is corruption.
         let is_foreign = (0..=range.start).contains(&record.prepared_transaction_offset());
         Ok(match Origin::of(&record) {
             Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),

@@ -8,8 +8,15 @@
 //! A master appends a change and then applies it (`writer`). A broker that starts, follows a master or becomes master
 //! loads the newest snapshot and applies the records after it (`reader`).
 //!
-//! A delayed or transactional message is delivered by appending a *copy* of it to its real topic. The *progress*, that
-//! is, which originals have been delivered, is buffered and journaled later.
+//! One kind of change is applied before it is written. A delayed or transactional message is delivered by appending
+//! a *copy* of it to its real topic, and the *progress* (which originals have been delivered) is journaled in batches:
+//!
+//! 1. The master writes the marker `CopiesFollow`.
+//! 2. It appends copies, applies their progress to its tables, and buffers that progress.
+//! 3. It writes the buffered progress, followed by `CopiesRecorded`, which cancels the marker.
+//!
+//! If the master fails before step 3, the next master finds the open marker, and recovers the progress from the copies
+//! after it.
 //!
 //! | module | what |
 //! |---|---|
@@ -71,7 +78,8 @@ pub(crate) struct Journal<L> {
     gap: watch::Sender<Option<Gap>>,
 }
 
-/// Where the content of the tables comes from.
+/// Where the content of the tables comes from. `Log` is the normal state, and the only one in which new records are
+/// applied one by one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum TableSource {
     /// From files, or from a master without a journal. Records are ignored until a snapshot is loaded or written.
@@ -93,18 +101,21 @@ struct State {
     snapshot: Option<Range<i64>>,
     /// Bytes of the journal records after the snapshot.
     bytes_since_snapshot: i64,
-    /// From this log offset on, there may be copies whose progress is not journaled yet.
+    /// The log offset after the open `CopiesFollow` marker, if there is one. Copies from there on may have progress
+    /// that is not journaled yet.
     copies_from: Option<i64>,
     /// On a master: the progress of those copies, until it is written.
     buffered_progress: BufferedProgress,
-    /// The log offset after the last record that changed a consumer's queue lock.
+    /// The log offset after the last record that changed a consumer's queue lock. Lock requests wait until the log is
+    /// durable up to here.
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
-    /// The log offset of the snapshot record that lists the next offset of each consume queue. Snapshots written by
-    /// releases up to commit `5dcdc27` lack that record.
+    /// The log offset of the snapshot record that lists the next offset of each consume queue, which a new slave needs
+    /// once the start of the log is deleted. Snapshots written by releases up to commit `5dcdc27` lack that record.
     queue_ends_at: Option<i64>,
-    /// The tables have progress that this broker could not write before it stopped being master.
+    /// Set if this broker stopped being master with progress still buffered. Its tables then have changes that the log
+    /// lacks, so `reload` must rebuild them.
     is_ahead_of_log: bool,
     /// While a snapshot is being written: where the log ended when it began.
     snapshot_started_at: Option<i64>,
@@ -162,7 +173,7 @@ impl<L: JournalLog> Journal<L> {
         guard.unwrap_or_else(|| may_block(|| self.state.lock()))
     }
 
-    /// Whether the tables come from the log.
+    /// Whether the tables come from the log, with or without gaps.
     pub(crate) fn is_source_of_tables(&self) -> bool {
         self.lock().source != TableSource::External
     }
@@ -248,8 +259,9 @@ impl<L: JournalLog> Journal<L> {
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay of the log fills temporary tables instead of `self.tables`. It skips the store's low watermarks
-        // here, and sets the final ones with `apply_low_watermarks`.
+        // A replay (rebuilding the tables from a snapshot and the records after it) passes temporary tables instead of
+        // `self.tables`. Their intermediate low watermarks, below which a topic's messages are hidden, are not passed
+        // to the store; `apply_low_watermarks` passes the final ones.
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {

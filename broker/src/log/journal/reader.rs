@@ -3,8 +3,15 @@
 //! several part records and an end record. Each record's header points to the previous record and to the newest
 //! complete snapshot.
 //!
-//! The reader loads that snapshot and applies the changes after it. A record that cannot be applied is never skipped.
-//! It becomes a *gap*, and the tables are not trusted until a later snapshot is loaded.
+//! A record that cannot be applied is a *gap*. It is never ignored: the tables are not trusted until a later snapshot
+//! is loaded.
+//!
+//! There are two ways to read:
+//!
+//! - From scratch (`reload`), as at startup. `replay` builds temporary tables from the newest snapshot and the changes
+//!   after it, and `install` makes them the live tables.
+//! - Incrementally (`apply_new_records`), on a slave and when a broker becomes master. Each new change goes directly to
+//!   the live tables.
 
 use std::ops::Range;
 
@@ -76,7 +83,8 @@ impl<L: JournalLog> Journal<L> {
     /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // Pretend that a record ended right before the range, so that a missing first record is noticed like any other.
+        // A missing record is noticed when its successor points to a record after the last one read. Pretend that one
+        // was read right before the range, so that this works for the first record too.
         let sentinel = range.start - 1..range.start;
         let mut state = State {
             last_record: Some(sentinel.clone()),
@@ -94,8 +102,8 @@ impl<L: JournalLog> Journal<L> {
                 continue;
             };
             // Apply ordinary changes, and the parts of the snapshot at `range.start`; skip the parts of later
-            // snapshots. A part's header points to the previous complete snapshot, which lies before the range only for
-            // that first one.
+            // snapshots. While a snapshot is being written, headers still point to the complete one before it. So the
+            // first snapshot's parts point below the range, and come before any end record has set `state.snapshot`.
             let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
             if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {
@@ -197,8 +205,9 @@ impl<L: JournalLog> Journal<L> {
                 // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
                 // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
-                // Load the snapshot. Even up-to-date tables need one that ends with `ReplacingSnapshotEnd`, because it
-                // has content that no earlier record has.
+                // Load the snapshot that ends here. Either the tables were waiting for one, or it ends with
+                // `ReplacingSnapshotEnd`: it then has content that no earlier record has, such as imported files, which
+                // even up-to-date tables lack.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {

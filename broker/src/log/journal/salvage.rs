@@ -3,6 +3,10 @@
 //! The *journal* is the sequence of metadata changes that the broker stores in its commit log. It includes *snapshots*,
 //! full copies of the tables that span several records. A *gap* is a corrupt or deleted journal record. If no other
 //! broker can fill a gap, salvaging keeps what is readable, and tells the operator what may be lost.
+//!
+//! The tables are normally the newest snapshot plus the changes after it. If that snapshot has a gap, the previous
+//! snapshot and the changes since then can give the same state, so they are tried first. Otherwise the content of the
+//! gap is lost.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +38,8 @@ impl Journal<StoreLog> {
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
-        // Choose the best base. If the newest snapshot has a gap, try the one before it. Without any snapshot, replay
-        // all that is left of the log.
+        // The tables already hold what was readable from the newest snapshot on. If that snapshot has a gap,
+        // `load_older_snapshot` tries to replace them. Without any snapshot, replay all that is left of the log.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         if state.snapshot.is_none() {

@@ -70,8 +70,8 @@ impl<L: JournalLog> Journal<L> {
             len += bytes.len();
             bytes.clear();
         }
-        // Estimate with half-full records, plus three: the tables, the queue ends and the end of the snapshot each
-        // begin a record.
+        // Each record adds overhead, so estimate their number. Assume that they are only half full, and add three,
+        // because the tables, the queue ends and the end of the snapshot each begin a new record.
         let records = 2 * len / self.log.max_body_len() + 3;
         let needed = (len + records * (RECORD_OVERHEAD + HEADER_LEN)) as i64;
         if needed <= room {
@@ -97,7 +97,8 @@ impl<L: JournalLog> Journal<L> {
             .chain(deleted)
     }
 
-    /// The snapshot items that hold the next offsets of all consume queues.
+    /// The snapshot items that hold the next offsets of all consume queues. A broker normally learns those from the
+    /// messages in its log. A new slave cannot, if all messages of a queue were deleted before it began to copy.
     fn queue_end_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let ends = self.log.topics_with_offsets().into_iter().map(|topic| {
             let change = |ends: &[(i32, i64)]| Change::QueueEnds {
@@ -150,7 +151,8 @@ impl<L: JournalLog> Writer<'_, L> {
         self.snapshot_with(|writer| MutexGuard::bump(&mut writer.state))
     }
 
-    /// As [`Writer::snapshot`], with a call of `pause` between two batches.
+    /// As [`Writer::snapshot`], with a call of `pause` between two batches. Other threads may use the journal during a
+    /// pause. So `snapshot_started_at` marks the snapshot as running, which keeps them from starting another.
     pub(super) fn snapshot_with(
         &mut self,
         mut pause: impl FnMut(&mut Self),

@@ -38,7 +38,9 @@ pub(crate) enum Activity<'j, L> {
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// Calls `inspect` under the journal's lock. Does nothing if the lock is taken.
+    /// Tells commit log retention, through `inspect`, which snapshot it must keep and how much disk space to reserve.
+    /// `inspect` runs under the journal's lock. If the lock is taken, it is not called, and the caller tries again at
+    /// its next tick.
     pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
         let Some(state) = self.state.try_lock() else {
             return;

@@ -1,8 +1,18 @@
 //! Appends changes of the broker's metadata tables to the *journal*: metadata records that lie between the messages in
 //! the commit log. A *snapshot* is a series of such records with the whole content of the tables.
 //!
-//! Most changes are written first and then applied. Offset commits and the delivery progress of delayed messages,
-//! timers and transactions are applied at once, buffered, and written later in a batch.
+//! Most changes are written first and then applied (`write`). Offset commits and the delivery *progress* of delayed
+//! messages, timers and transactions are applied at once, buffered, and written later in a batch.
+//!
+//! Such a message is delivered by appending a *copy* of it to the log. If a crash lost the buffered progress, it would
+//! be delivered again. These steps prevent that:
+//!
+//! 1. `before_copies` writes the marker `CopiesFollow`.
+//! 2. The caller appends the copies, and calls `record_progress`.
+//! 3. Later, `write_buffered` writes the progress, and `CopiesRecorded`, which cancels the marker.
+//!
+//! A new master that finds an uncancelled marker scans the log after it for copies, and recovers the progress from
+//! them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -96,6 +106,8 @@ impl<L: JournalLog> Writer<'_, L> {
             // The callback runs between the snapshot's parts, and here does not release the lock: another writer would
             // still find no snapshot, and begin a second one.
             self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
+            // The snapshot has the whole state, so unreadable parts of the earlier journal (`gaps`), markers and
+            // buffered progress no longer matter.
             self.state.gaps.clear();
             self.state.source = TableSource::Log;
             self.state.copies_from = None;
@@ -105,11 +117,8 @@ impl<L: JournalLog> Writer<'_, L> {
         self.journal.log.mark_exports_covered()
     }
 
-    /// Delayed and transactional messages are delivered or moved by appending copies of them to the log. Call this
-    /// before appending such copies, and `record_progress` afterwards.
-    ///
-    /// That progress is only buffered, so a crash can lose it. This writes a `CopiesFollow` marker if needed, from
-    /// whose offset (`copies_from`) the next master scans the log for copies to recover the progress.
+    /// Call this before appending copies that deliver or move messages. Ensures that a recent, uncancelled
+    /// `CopiesFollow` marker precedes them. `state.copies_from` is the log offset of the current marker.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
         // A recent marker covers these copies too. An old one, as a failed append leaves behind, does not: a new master
@@ -148,7 +157,6 @@ impl<L: JournalLog> Writer<'_, L> {
         self.ensure_initial_snapshot()?;
         let mut progress = self.state.buffered_progress.changes();
         let has_progress = !progress.is_empty();
-        // `CopiesRecorded` cancels the `CopiesFollow` marker: no scan is needed any more.
         progress.extend(has_progress.then_some(Change::CopiesRecorded));
         let commits = offsets.take_unwritten();
         let changes = commits

@@ -8,9 +8,16 @@
 //!
 //! With fewer than `minInSyncReplicas`, master included, nothing more is confirmed.
 //!
-//! If the name servers elect the master, any slave in the in-sync set that they have committed may take over at any
-//! time. So all of these count too, and a lagging slave counts until the name servers have committed its removal. A
-//! slave whose disk they find slow counts only while the others do not suffice.
+//! If the name servers elect the master, they keep the authoritative in-sync set. The master asks for a change with
+//! `propose`, and learns the result through `apply_committed`. A slave then counts for either of two reasons:
+//!
+//! - It is *eligible*: this master wants it in the set, normally because it keeps up. A slave whose disk the name
+//!   servers find slow is eligible only while the others do not suffice.
+//! - It is *electable*: it is in the committed set, or in a pending proposal. It may take over at any time, so nothing
+//!   may be confirmed that it lacks.
+//!
+//! So a joining slave counts before it is proposed, and a lagging slave counts until the name servers have committed
+//! its removal.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,8 +99,9 @@ struct SlaveProgress {
     last_ack_time: Duration,
     /// When the slave was last caught up.
     last_caught_up: Option<Duration>,
-    /// A log end of the master, and the time at which it was sampled. A slave that reaches that offset was caught up as
-    /// of that time.
+    /// A log end of the master, and the time at which it was sampled. Under steady load a slave may never reach the
+    /// current end, so its lag is measured against this sample: once it reaches that offset, it was caught up as of
+    /// that time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     /// Whether the slave was caught up recently.
     keeps_up: bool,
@@ -383,8 +391,8 @@ impl InSync {
     }
 }
 
-/// The part of its lease from the name servers during which an elected master may act: nine tenths, since clocks differ
-/// in speed.
+/// With each acknowledgement, a slave promises not to become master for the time `lease`. Returns the part of that time
+/// on which an elected master may rely: nine tenths, since clocks differ in speed.
 pub(crate) fn usable_lease(lease: Duration) -> Duration {
     lease * 9 / 10
 }

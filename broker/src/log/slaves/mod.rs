@@ -4,8 +4,13 @@
 //! in the *in-sync set*, which is like Kafka's ISR. If there are none, one RocketMQ slave is enough. Consumers may read
 //! up to the *confirmed* offset, which the in-sync slaves have reached.
 //!
-//! If the name servers elect the master, it proposes changes of the in-sync set, and they commit them. Each
-//! acknowledgement then also renews a *lease*: a time in which that slave will not become master.
+//! A send registers a callback with `wait`. Each slave's connection calls `add`, then `record_sent` and `record_ack` as
+//! the log is copied, and finally `remove`. `record_ack` completes the sends that are replicated now (`notify(true)`),
+//! and `expire` fails those that reach their deadline (`notify(false)`). The callbacks run after the state is unlocked.
+//!
+//! If the name servers elect the master, it cannot change the in-sync set by itself: it sends them its `proposal`, and
+//! `apply_committed` applies their decision. Each acknowledgement then also renews a *lease*: a time in which that
+//! slave will not become master.
 
 mod flow;
 pub(crate) mod in_sync;
@@ -36,8 +41,9 @@ pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.
 const MAX_SLAVES: usize = 64;
-/// Maximum number of IP addresses with an `AddressHistory`. A slave without one can resume replication only from
-/// offsets up to `end_at_start`, because nothing shows that it got later data from this master.
+/// Maximum number of IP addresses with an `AddressHistory`. The history shows that a reconnecting RocketMQ slave got
+/// its log beyond `end_at_start` from this run of the master, and does not hold messages that the master lost in a
+/// crash. Without a history, such a slave is refused.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
 /// Minimum interval between log messages about the same refused address.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);

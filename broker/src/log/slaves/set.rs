@@ -1,8 +1,11 @@
-//! Applies the in-sync set to the store. A message is *confirmed* once all in-sync slaves have it. Later messages are
-//! hidden from consumers by the log's *dispatch cap*, which is controlled only here, on a master and on a slave.
+//! Applies the *in-sync set*, the slaves that keep up with their master, to the store. `InSync` tracks who is in that
+//! set. After each acknowledgement or other change, `ReplicationGate::update` derives two restrictions from it:
 //!
-//! Sends are refused while too few brokers are in sync or a lease has expired. A *lease* is the time after a slave's
-//! acknowledgement in which that slave will not become master.
+//! - Reads. A message is *confirmed* once all in-sync slaves have it. Later messages are hidden from consumers by the
+//!   log's *dispatch cap*, which is controlled only here. A slave takes its cap from its master.
+//! - Writes. Sends are refused while too few brokers are in sync, or while a slave that the name servers could elect
+//!   has granted no running *lease*. A lease is the time after a slave's acknowledgement in which that slave will not
+//!   become master. Without one, there might be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -196,8 +199,9 @@ impl ReplicationGate {
             .filter(|_| self.hides_unconfirmed());
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
-            // There was no limit until now, so consumers may have read up to the end of the log. Confirm that end,
-            // reading it only after the cap is set, so that no later message becomes visible.
+            // There was no limit until now, as before the first slave joins. Consumers may thus have read up to the end
+            // of the log, and that much has to count as confirmed. The cap was set first, so that no message appended
+            // after the end is read here can become visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
@@ -273,8 +277,9 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether the in-sync set decides when a send is complete. If not, only the acknowledgement of a slave that runs
-    /// Apache RocketMQ can complete it.
+    /// Whether `replicated_offset` decides when a send is complete. True if there is a mini-MQ slave to wait for, or if
+    /// sends succeed without a slave. Otherwise only the acknowledgement of an Apache RocketMQ slave, which is never in
+    /// the in-sync set, can complete a send.
     pub(crate) fn decides_send_completion(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
