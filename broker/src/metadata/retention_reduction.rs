@@ -2,11 +2,20 @@
 //! settings. A reduction removes messages, so making one through the attribute needs the right to delete the topic.
 //! Broker settings need an admin anyway.
 //!
-//! Topics with a longer retention than the commit log's (`fileReservedTime`) are kept in an archive. The *archive
-//! table* is the metadata table that records their retention, and each reduction is applied to it too.
+//! The commit log keeps messages for `fileReservedTime`. Topics with a longer retention are also kept in an archive,
+//! and the *archive table*, a metadata table, records for how long. So a topic has three retention values:
 //!
-//! A topic's "configured" retention follows from its attributes and the broker's settings. Its "recorded" retention is
-//! that in the archive table. Its "effective" retention is the longer of the two.
+//! - *configured*: what its attributes and the broker's settings ask for;
+//! - *recorded*: its entry in the archive table;
+//! - *effective*: the longer of the two, which is the one that applies.
+//!
+//! Lowering the configured value alone therefore leaves an archived topic's messages in place. The request must lower
+//! the recorded value too. Its handler calls this file as follows:
+//!
+//! - For a change of `reserve.time`: `retention_reduction_of` and `require_delete_right`. The handler then writes the
+//!   topic and its archive table entry itself, and ends with `log_and_reduce_retry_topics`.
+//! - For a change of broker settings: `reductions_by_settings`, then `update_with_reductions`. A caller that writes its
+//!   own batch of changes uses `archive_table_changes` instead of the latter.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
