@@ -2,6 +2,13 @@
 //! are fetched from the other members of the broker set (a master and its slaves), and written over the corrupt ranges
 //! as patches. The journal is the sequence of metadata records in the log; a gap is an unreadable journal record.
 //!
+//! The store is reopened after each round of patches, so that recovery sees the repaired records. A start calls, in
+//! this order:
+//!
+//! 1. `patch_for_suspect_tail`, for records that may be missing after the log's end.
+//! 2. `repair_from_members`, for the known corrupt ranges, and then for the journal's gaps.
+//! 3. `leave_truncated_tail_to_replication`, for a lost tail that replication will bring back without a patch.
+//!
 //! The store lists its corrupt ranges in `corrupt_ranges()`. A range is "undecided" until it is repaired or given up. Consumers
 //! skip the messages of a range that was given up. `LostEnd` is a corrupt tail that recovery has truncated.
 //!
@@ -21,9 +28,10 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// Handles a log that ends in an invalid record, where recovery could not tell an interrupted write from
-    /// corruption. Fetches the records that another member has from there on, up to the end of the file. Does not wait
-    /// for absent members, because any killed process can leave such a tail.
+    /// After a crash, recovery cannot always tell an interrupted write at the log's end from the corruption of
+    /// acknowledged records. If the end is doubtful in this way, fetches the records that another member has from there
+    /// on, up to the end of the file. Does not wait for absent members, because any killed process can leave such a
+    /// tail.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();

@@ -1,10 +1,13 @@
-//! Opens the store at startup, and rebuilds the state tables (topics, groups, offsets) from the journal: the metadata
-//! records in the commit log. If the journal has gaps (unreadable records), or a replicated log has other corruption,
-//! the first applicable step is taken:
+//! Opens the store at startup, and rebuilds the state tables (topics, groups, offsets) from the *journal*: the metadata
+//! records in the commit log. Replay starts at the journal's newest *snapshot*, a full copy of the tables.
+//!
+//! Two kinds of corruption can get in the way. A *gap* is an unreadable journal record, without which the tables may be
+//! wrong. A *corrupt range* is any unreadable part of the log, and may hold only messages. For gaps, and for the
+//! corrupt ranges of a replicated log, the first applicable step is taken:
 //!
 //! 1. The corrupt records are copied from another member of the broker set, that is, its master or a slave (`copies`).
-//! 2. The broker continues without them if an operator has accepted their loss (`repair`), or
-//!    if they are only messages and no member has them.
+//! 2. The broker continues without them if an operator has accepted their loss (`repair`), or if they are only messages
+//!    and no member has them.
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. Startup fails.
 //!
@@ -55,7 +58,8 @@ pub(crate) struct Opener<'a> {
 }
 
 impl Opener<'_> {
-    /// Opens the store for a broker that starts.
+    /// Opens the store for a broker that starts. First copies what it can from other members. Then decides whether the
+    /// broker may start with the remaining corrupt ranges, and finally with the remaining gaps.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
         let opened = self.open_and_repair()?;
         self.leave_truncated_tail_to_replication(&opened)?;
@@ -63,8 +67,9 @@ impl Opener<'_> {
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
-        // The log has corrupt messages that still await a repair, and the journal is usable. (If it is not, the error
-        // about its gaps further down is more helpful.)
+        // A corrupt range still awaits a copy, so this broker must not be master: new messages would take the queue
+        // offsets of the missing ones. If there are unaccepted gaps too, the more helpful error about them below is
+        // reported instead.
         if let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -148,9 +153,9 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // The log holds no tables, but the table files were exported from a journal, so there once was one. Its
-        // snapshot (the full copy of the tables with which replay starts) may have been in log files that were deleted.
-        // Record the missing snapshot as a gap.
+        // A log that yields no tables is normal for a new store or one from RocketMQ. But here the table files were
+        // exported from a journal, so there once was one. Its snapshot may have been in log files that were deleted,
+        // which counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.record_gap_if_snapshot_deleted();
         }
