@@ -1,6 +1,11 @@
 //! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results. A `Plan`
-//! is the validated send request. Deduplication may *skip* messages instead of appending them; a duplicate is answered
-//! with the id and position of the copy that was stored first.
+//! is the validated send request.
+//!
+//! Deduplication may *skip* a message instead of appending it. The message still has an `AppendOutcome`:
+//!
+//! - For `Skip::Duplicate`, it is the position of the copy that was stored first. The producer is answered with that
+//!   copy's id and position.
+//! - For `Skip::Refused`, it is only a placeholder error, and the `Skip` has the real one.
 
 use minimq_protocol::internal::dedup::Placement;
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
@@ -40,8 +45,8 @@ pub(crate) enum MessageIds {
 }
 
 impl Sends {
-    /// Builds the receipt of one send. `outcomes` has the results of its messages. `skipped` covers all sends that were
-    /// appended together, and this send's messages start at `first_index` in it.
+    /// Builds the receipt of one send. `outcomes` has the results of its messages. Several sends are appended together,
+    /// and `skipped` is keyed by the index among all their messages: `outcomes[i]` has the key `first_index + i`.
     #[inline]
     pub(crate) fn receipt(
         &self,
@@ -121,7 +126,8 @@ fn build_receipt(
 }
 
 impl Receipt {
-    /// Gives each duplicate the id and position of its first, stored copy.
+    /// Corrects the receipt of a send with duplicates. Their outcomes already have the first copies' offsets, but not
+    /// their ids and queues. The messages may thus lie in different queues, so `placements` lists each.
     #[cold]
     fn use_first_copies<'s>(
         &mut self,
