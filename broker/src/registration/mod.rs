@@ -1,5 +1,14 @@
-//! Registers this broker and its topics at every name server: at start, every 30 s, at once after a change, and when a
-//! name server is back.
+//! Registers this broker and its topics at every name server. One task, `keep_registered`, sends a registration:
+//!
+//! - At startup, once the broker's role is known: the whole topic table.
+//! - At once after a change: only the changed topics, if the name server accepts that.
+//! - When a lost connection to a name server is back: the whole table, since that server has forgotten the broker.
+//! - Every 30 s by default: the whole table. Without `forceRegister`, normally only if a name server has another
+//!   version of it.
+//!
+//! `name_servers` decides which server is due. `draining` restricts the topics of a broker that is being taken out of
+//! service, and `duplicate_master` detects two masters with one name. At shutdown, `unregister` waits for the task to
+//! end.
 
 mod draining;
 mod duplicate_master;
@@ -310,6 +319,8 @@ impl Registrar {
                 .record_result(server, Some("it does not answer".to_owned()));
             return CallOutcome::NoAnswer;
         };
+        // The name server has refused the single topic, for example after a restart. Its next call carries the whole
+        // table.
         if answer.refusal.is_some() && topic.is_some() {
             return CallOutcome::SingleTopicRefused;
         }
