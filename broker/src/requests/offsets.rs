@@ -1,4 +1,5 @@
-//! Requests that commit, query and copy consumer offsets, and that look up the offsets of a queue.
+//! Requests that commit, query and copy consumer offsets, and that look up the offsets of a queue. `broker.positions`
+//! is the service that tracks how far each group has consumed.
 
 use std::sync::Arc;
 
@@ -37,9 +38,10 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
     let connection = cx.connection().id();
-    // After a topic is recreated or a failover shortens a queue, the broker distrusts the offsets that connected
-    // consumers still hold. This connection is fetching a fresh offset, so mark it as up to date in both respects.
-    // (With offset 0, `is_stale` does just that, and its result is irrelevant.)
+    // The offset that a running consumer holds can become invalid: its topic is recreated (tracked by `new_queues`), or
+    // a failover shortens its queue (tracked by `rewinds`). The broker then distrusts that consumer's offsets. This
+    // query gives it a valid one, so both trackers can trust it again. `is_stale` is called only for its side effect:
+    // with offset 0, it records that the consumer has started afresh.
     positions.new_queues.is_stale(queue, connection, 0);
     positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
@@ -51,10 +53,12 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     Ok(())
 }
 
-/// Answers a query for which there is no committed offset. The group starts at the first message if the queue was added
-/// after the group started, or is so young that all its messages are still in memory. Otherwise the answer is "not
-/// found", and the client chooses. The broker records the start offset, because the client commits no offset until it
-/// has consumed a message.
+/// Answers a query for which there is no committed offset. The first rule that applies decides:
+///
+/// 1. With `setZeroIfNotFound=false`, the client wants no default: the answer is "not found".
+/// 2. If the queue may have been added after the group began to read the topic, the group starts at its first message.
+/// 3. If the queue is so young that all its messages are still in memory, the group starts at offset 0.
+/// 4. Otherwise the answer is "not found", and the client chooses where to start.
 fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let group = header.consumer_group;
@@ -64,17 +68,19 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64
     if let Some(topic_config) =
         topic_config.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id))
     {
-        // Record when the group first used the topic, whether its start skips messages, and where this member starts.
+        // If the group is new to the topic, remember which queues exist now, so that rule 2 does not count them as
+        // added.
         broker
             .positions
             .record_first_start(group, topic, topic_config.read_queue_nums);
+        // The client commits no offset until it has consumed a message, so work out where it will start. `record_start`
+        // stores the time of a start that skips messages, and `begins` keeps the offset with the online group.
         let start_offset = broker.positions.start_offset(group, topic, queue_id);
         broker
             .positions
             .record_start(group, topic, queue_id, start_offset);
         let member = (group, connection);
         broker.clients.begins(member, topic, queue_id, start_offset);
-        // With `setZeroIfNotFound=false`, the client asks for "not found" instead of a default.
         if header.set_zero_if_not_found != Some(false)
             && broker.positions.is_added_queue(group, topic, queue_id)
         {

@@ -253,9 +253,14 @@ fn parse_and_check_handle(
     })
 }
 
-/// The common path for settling messages. `submit_to_workers` returns a result channel for each worker, and a guard
-/// that counts the request against the memory limit. `build_answer` gets the combined result. The answer is sent when
-/// the changes are durable; a repeated acknowledgement waits for the first one to be durable.
+/// The common path of the handlers that settle messages:
+///
+/// 1. `submit_to_workers` validates the request and hands its receipt handles to their workers. It returns a result
+///    channel for each worker, and a guard that counts the request against the memory limit.
+/// 2. A new task waits for the results and adds them up. `build_answer` turns the sum and an empty success answer into
+///    the real answer.
+/// 3. The answer is sent when the changes are durable. A repeated acknowledgement waits for the first one to be
+///    durable.
 ///
 /// The result counts the handles that had no effect: `stale` ones from an earlier delivery, `unknown` ones that match
 /// no delivery, and `already_finished` ones whose message was already finished.
@@ -403,7 +408,9 @@ pub(crate) fn acknowledge_batch(
     })
 }
 
-/// A proxy confirms that it has delivered received messages to its client (code 200053 with a special field).
+/// A proxy confirms that it has forwarded the answer of a receive to its client (code 200053 with a special field). The
+/// handle of the first message identifies that answer. Without this confirmation, the worker would take the answer for
+/// lost, and requeue its messages.
 pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;
     let first = parse_and_check_handle(cx.broker, &header)?;
@@ -415,7 +422,8 @@ pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -
     Ok(success(request))
 }
 
-/// Changes a message's invisible time or, with `outcome`, retries or rejects the message (code 200053).
+/// Handles code 200053. Without the header field `outcome`, it changes a message's invisible time. With `retry` or
+/// `reject` there, it schedules a retry or makes the message a dead letter.
 pub(crate) fn change_invisible_time(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,

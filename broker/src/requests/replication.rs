@@ -1,5 +1,15 @@
-//! Requests about roles and replication: promoting a slave, the steps of a master's handover to its successor, and the
-//! replication status.
+//! Requests about roles and replication: promoting a slave, handing over the master's role, and the replication status.
+//!
+//! An operator sends `elect_master` to a slave. That slave, the *successor*, then sends `hand_over` requests to the old
+//! master, each with one step:
+//!
+//! 1. `pause`: the master stops accepting sends, and answers with the end of its log. The successor copies the log up
+//!    to there.
+//! 2. `stepDown`: the master becomes the successor's slave. If the successor cannot catch up, it sends `resume`
+//!    instead, which ends the pause.
+//!
+//! Two other steps tell a master that it has already been replaced, and must become a slave: `follow` after an
+//! operator's promotion without a handover, and `elected` after an election by the name servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +41,7 @@ pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Re
     Ok(())
 }
 
-/// Applies the role change that the step asks for, and answers with the end offset of the log.
+/// Runs on the old master. Applies the role change that the step asks for, and answers with the end offset of the log.
 pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: HandOverRequest<'_> = command.header()?;
     if header.broker_name != broker.identity.name {
@@ -40,15 +50,13 @@ pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command)
             broker.identity.name, header.broker_name
         )));
     }
+    // The successor's addresses, for replication and for clients.
     let master = MasterAddresses {
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };
-    // The steps are:
-    // * `pause`: stop accepting sends, so that the successor can catch up.
-    // * `resume`: the handover is called off.
-    // * `stepDown`, `follow`: become a slave, after a pause or without one. `header.elected` is the election's time.
-    // * `elected`: another broker has won an election. `header.elected` is its epoch.
+    // `header.elected` identifies the election: it is the epoch in the step `elected`, and otherwise the time of the
+    // promotion.
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,

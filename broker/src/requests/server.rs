@@ -1,13 +1,17 @@
 //! Connects the broker to the TCP ("remoting") server: checks each request's rights, and dispatches it to the handler
 //! of its code.
 //!
-//! One socket read can contain many requests. Most are handled at once. The connection's `Session` collects the others
-//! until `end_of_read`:
+//! One socket read can contain many requests. For each read the server calls `begin_of_read`, then `take_frame` or
+//! `request` for each frame, then `end_of_read`, and finally `answers_written`. Most requests are handled at once. The
+//! connection's `Session` collects the others, and `end_of_read` serves them in this order:
 //!
-//! - `sends`, which are appended to the log together;
-//! - `held`: requests that arrive before the broker has caught up with the catalog, the cluster-wide metadata;
-//! - `queued`: requests that must take effect after the sends before them;
-//! - `forwarded`: requests that a slave passes on to its master.
+//! 1. `awaiting_catalog`: *held* requests, which arrive before the broker has caught up with the catalog, the
+//!    cluster-wide metadata.
+//! 2. `after_sends`: *queued* requests, which must take effect after the sends before them.
+//! 3. `sends`, which are appended to the log together.
+//! 4. `forwarded`: requests that a slave passes on to its master.
+//!
+//! Before such a postponed request is served, `answers_to` names its code for the latency metrics.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -205,7 +209,9 @@ impl Service for BrokerService {
     }
 }
 
-/// Calls the handler of the request's code. The arms are grouped by feature.
+/// Calls the handler of the request's code. The arms are grouped by feature. `run_inline` runs a handler on the
+/// connection's task, `run_blocking` on the blocking pool, and `run_awaiting_peer` is for one that waits for another
+/// process.
 fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     match command.code {
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {

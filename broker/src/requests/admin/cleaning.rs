@@ -35,12 +35,15 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
     } else if broker.log.journal.is_source_of_tables() {
-        // This slave follows its master's journal, and leaves the deletion to the master. If the sender may have
-        // mistaken it for the master, nobody would delete, so refuse.
+        // This slave follows its master's journal, and deletes nothing itself: its topic table may lag behind its
+        // commit log, so a new topic could look unused here.
+        //
+        // Some tools send the request to the master and every slave, so the slave normally answers with success. But if
+        // the sender has mistaken it for the master, nobody would delete. It therefore refuses if masters are elected,
+        // if it was recently the master, or if the master is unreachable.
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }
-        // The slave's topic table may lag behind its commit log, so a new topic could look unused here.
         return Ok(
             success(request).with_remark("a slave deletes the queues that its master deletes")
         );

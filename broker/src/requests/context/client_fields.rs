@@ -1,8 +1,16 @@
-//! Carries a client's identity in a request that a slave forwards to its master. A slave with an account signs the
-//! request itself, and moves the client's address and credentials to separate header fields. The master restores them
-//! and authorises the client.
+//! Carries a client's identity in a request that a slave forwards to its master, so that the master can authorise the
+//! client rather than the slave. The slave copies the client's address and credentials into additional header fields,
+//! and the master restores the original request from them. Anyone could forge such fields, so there are three cases:
 //!
-//! A gateway is a proxy that relays a client's requests. IP white lists do not apply to a client behind one.
+//! 1. The slave has an account, and signs the request itself. If that account is an admin, the master trusts the
+//!    client's address.
+//! 2. The slave has no account, so the client's signature stays in place. The master checks the restored request as if
+//!    it came from the slave's address.
+//! 3. The slave has no account, and its master may run an earlier release that does not know the fields. None are
+//!    added.
+//!
+//! A *gateway* is a proxy that relays a client's requests. IP white lists do not apply to a client behind one. A
+//! `Source` has the address of a connection's peer and, if the peer claims to be a gateway, that of its client.
 
 use std::net::IpAddr;
 
@@ -27,7 +35,7 @@ const CARRIED_FIELDS: [(&str, &str); 4] = [
 pub(super) struct Signing {
     /// This broker has an account, and replaces the client's signature with its own.
     pub(super) has_account: bool,
-    /// The master removes the added fields before it checks a signature.
+    /// The master is known to remove the added fields before it checks a signature. Earlier releases do not.
     pub(super) master_knows_fields: bool,
 }
 
@@ -38,7 +46,7 @@ pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
-    // Without an account, this slave must keep the client's signature. This master would include added fields in its
+    // The request keeps the client's signature, which does not cover added fields. The master may include them in its
     // signature check and reject the request, so add none.
     if !signing.has_account && !signing.master_knows_fields {
         return forwarded;

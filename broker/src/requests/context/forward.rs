@@ -1,8 +1,16 @@
 //! Forwards client requests from a former master to the new master. RocketMQ's clients refresh their routes only every
 //! 30 s, and would fail until then.
 //!
-//! During the *handover*, in which the master passes its role to a slave, requests are held for up to `Timings::hold`.
-//! If the name servers elect the masters, every slave forwards, even one that has restarted since it was master.
+//! A broker forwards in two cases:
+//!
+//! - It is passing, or has recently passed, the master role to a slave (a *handover*). `broker.forwarding` tracks
+//!   this *window*, which opens when the broker stops accepting messages and closes 40 s after it has become a slave.
+//! - It is a slave, and the name servers elect the masters. This needs no window, so it also covers a former master
+//!   that has restarted.
+//!
+//! For each request that needs a master, the handler asks `should_forward` and then calls `push`. At the end of the
+//! socket read, `forward_all` sends the collected requests. If no master accepts them yet, it retries for up to
+//! `Timings::master_wait`, the *hold* time.
 
 use std::time::Duration;
 
@@ -17,8 +25,8 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// A handover counts as failed after this multiple of `Timings::hold`. Requests are then refused at once, so that
-/// producers have time to try another broker.
+/// A handover counts as failed once it has lasted this many hold times. Requests are then refused without waiting, so
+/// that producers have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -44,7 +52,7 @@ impl ForwardQueue {
     /// Whether this connection's requests are forwarded. Without elections, only connections from before the handover
     /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
     pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
-        // `open_since` is the start of the handover, for as long as this former master forwards.
+        // `open_since` is the start of the window, or `None` if it is closed.
         let applies = |since| self.connected_at <= since || broker.role.uses_elections();
         (broker.forwarding.open_since().is_some_and(applies) || is_slave_of_elected_master(broker))
             && !broker.stopping.is_cancelled()
@@ -60,8 +68,9 @@ impl ForwardQueue {
 
     /// Forwards the requests in order, and relays the answers. The connection is not read meanwhile.
     ///
-    /// Requests that cannot be forwarded are refused, except consumer offset queries, which are returned to the caller.
-    /// RocketMQ's consumer treats any error as "no offset", and would skip to the end of the queue.
+    /// Requests that cannot be forwarded are refused, except consumer offset queries: RocketMQ's consumer treats any
+    /// error as "no offset", and would skip to the end of the queue. Those queries are returned, and the caller answers
+    /// them from this broker's own offsets.
     pub(crate) async fn forward_all(
         &mut self,
         broker: &Broker,
@@ -93,7 +102,7 @@ impl ForwardQueue {
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
-                // Record that a client has just used the old route.
+                // A former master delays its shutdown while clients still use it. Record that one has done so just now.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
                 pending.extend(later);

@@ -1,6 +1,13 @@
-//! The framework for request handlers. `RequestContext` runs a handler inline or on the blocking pool.
-//! `PendingResponse` delays an answer until the request's effects are durable and, if needed, registered with the name
-//! servers.
+//! The framework for request handlers. A handler is run by one of these methods of `RequestContext`:
+//!
+//! - `serve`: on the connection's task; the handler sends its own answer.
+//! - `run_inline`: on the connection's task; the handler returns its answer.
+//! - `run_blocking`: on the blocking pool, for a handler that reads files or scans tables.
+//! - `run_awaiting_peer`: in a new task, for an async handler that waits for another process.
+//!
+//! Under `run_inline` and `run_blocking`, a handler may return a `PendingResponse` instead of a plain answer. The
+//! framework then delays the answer until the request's effects are durable and, if needed, registered with the name
+//! servers. A handler's error, a `Refusal`, becomes an error answer.
 
 mod admitted;
 mod audit;
@@ -60,7 +67,7 @@ pub(crate) struct PendingResponse {
     awaits_group_discovery: bool,
     /// A topic purge or deletion that the archive (tiered storage) must record first.
     removal: Option<Removal>,
-    /// If set, a future whose result replaces this response.
+    /// If set, this response is only a placeholder, which the future's result replaces.
     deferred: Option<BoxFuture<'static, Result<Self, Refusal>>>,
 }
 
@@ -254,8 +261,8 @@ impl RequestContext<'_, '_> {
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
         let admission = reserve_request_bytes(self.broker, &request)?;
-        // If the request removes messages from a deduplicated topic, this guard holds back the connection's later sends
-        // to that topic.
+        // If the request purges or deletes a deduplicated topic, this guard holds back the connection's later sends to
+        // that topic, so that they do not overtake it.
         let removal_guard = self
             .session
             .sends

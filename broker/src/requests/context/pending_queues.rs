@@ -4,6 +4,9 @@
 //! A send waits while the topic's deduplication index loads. It also waits for the connection's earlier *removals*:
 //! requests that remove messages, such as the recall of a timed message. A resend of a removed message is not a
 //! duplicate, so the removal must take effect first.
+//!
+//! A queue holds no requests, only their completion signals. For example, with the arrivals recall R1, send S1, recall
+//! R2, send S2, the ticket of S1 waits for R1, and that of S2 for S1 and R2.
 
 use std::collections::BTreeMap;
 
@@ -85,8 +88,10 @@ impl PendingQueues {
         }
     }
 
-    /// Waits until the queues that nothing blocks any more have emptied. New sends must join a queue as long as it
-    /// exists, so without this pause the queue of a busy producer would never go away.
+    /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists, so
+    /// a busy producer would keep it alive forever. Once the causes of the wait are gone (the removals are done and the
+    /// index is loaded), this waits for the queue's last send, and removes the queue. Queues that are still blocked are
+    /// left alone.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

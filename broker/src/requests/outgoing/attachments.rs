@@ -1,6 +1,9 @@
-//! Detects filters that other broker sets (a master and its slaves) apply to a consumer group, but that this broker
-//! lacks. Otherwise this broker would serve that group unfiltered messages. An attachment binds a deployed filter to a
-//! group and a topic.
+//! Detects filter attachments that other broker sets (a master and its slaves) have, but that this broker lacks,
+//! because it was down or joined later. An attachment binds a deployed filter to a consumer group and a topic.
+//!
+//! Without it, this broker would serve the group unfiltered messages. So missing attachments are recorded in
+//! `filters.missing`, and the broker gives the group nothing from that topic until an operator repeats the attach or
+//! detach. Nothing is copied automatically.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -69,13 +72,15 @@ impl AttachmentCheck {
         let answers = join_all(calls).await;
         for (set, answer) in sets.keys().zip(answers) {
             let is_settled = match answer {
-                // `hidden` is the number of attachments that this broker's account may not see.
+                // `compare_with` records the missing attachments, and returns whether there are none. `hidden` is the
+                // number of attachments that this broker's account may not see.
                 Ok(found) => self.filters.compare_with(set, found.visible, found.hidden),
                 // Apache RocketMQ and early mini-MQ releases have no deployed filters.
                 Err(PeerError::Refused {
                     code: response::REQUEST_CODE_NOT_SUPPORTED,
                     ..
                 }) => true,
+                // The set is unreachable or busy: ask again in the next round.
                 Err(
                     PeerError::Call(_)
                     | PeerError::Refused {
@@ -83,6 +88,7 @@ impl AttachmentCheck {
                         ..
                     },
                 ) => false,
+                // After any other refusal, such as denied access, warn once and stop asking.
                 Err(error) => {
                     tracing::warn!(
                         set, %error,

@@ -1,7 +1,10 @@
-//! The broker's RPCs to filter servers, the separate processes that run the filters which operators deploy:
-//! `LOAD_FILTER` compiles a filter's WebAssembly module, and `JUDGE_MESSAGES` evaluates messages with it.
-//! An *attachment* binds a filter to a consumer group and a topic. A *runner* is a registered filter server that
-//! supports these requests.
+//! The broker's RPCs to filter servers, the separate processes that run the filters which operators deploy.
+//! An *attachment* binds a filter (a WebAssembly module or an expression) to a consumer group and a topic. A *runner*
+//! is a registered filter server that supports these two requests:
+//!
+//! - `LOAD_FILTER` compiles a filter, and starts it for an attachment.
+//! - `JUDGE_MESSAGES` evaluates messages, and names the filter only by the attachment's id. A server that lacks the
+//!   filter, for example after a restart, answers `QUERY_NOT_FOUND`. The broker then loads it there, and asks again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,7 +88,9 @@ impl FilterRunner for ConnectedFilterServers {
         })
     }
 
-    /// Loads a module into all filter servers. Fails if any refuses it. Returns whether at least one has loaded it.
+    /// Loads a module into all filter servers, blocking the thread. Without an attachment they only compile it, which
+    /// validates it. Returns whether at least one has loaded it. Fails if any refuses it or is still compiling, or if
+    /// none answers and the first has timed out.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,
@@ -242,8 +247,9 @@ pub(super) async fn load(
     if let Some(attachment) = attachment {
         registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
-    // The broker has validated the expression, so a server that refuses it is of an older release. Its own error (an
-    // empty module, or unknown syntax) would mislead, so add advice.
+    // The filter is an expression, and the server has refused it. The broker has already validated the expression, so
+    // the server is of an older release. Its own error (an empty module, or unknown syntax) would mislead, so add
+    // advice.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()
     {

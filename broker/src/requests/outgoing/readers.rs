@@ -1,12 +1,21 @@
 //! A background task that keeps existing consumer groups from skipping messages when their topic is extended to this
-//! broker. Such a group has no offsets here, so it would be treated as new and might start at the end of the queues.
-//! The task asks the other broker sets (each a master and its slaves) for the *readers* of each topic, the groups that
-//! consume it there, and *adopts* them: gives them offsets at the beginning of the queues here. It publishes its
-//! progress in `positions.new_sets`, which the handlers of offset requests consult.
+//! broker. Such a group has no offsets here, so it would be treated as new and might start at the end of the queues. To
+//! find these groups, the task runs *discovery rounds*:
+//!
+//! 1. `find_sets` gets the other broker sets (each a master and its slaves) from the name servers.
+//! 2. `ask_sets` asks them for the *readers* of each topic, the groups that consume it there, and *adopts* these: gives
+//!    them offsets at the beginning of the queues here.
+//! 3. `publish` tells the handlers of offset requests, through `positions.new_sets`, about which topics all sets have
+//!    answered. On the other topics, every group without offsets starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
 //! and chooses its own start. The list of pending topics is not persisted, so a new master asks again. The first
 //! request to a set is a *greeting*, which tells that set about this one and makes it run its own discovery.
+//!
+//! A set that is down may be unknown to the name servers, so its readers can still be mistaken for new groups. The
+//! broker therefore records each *late start* (a group without offsets starts after the first message), together with
+//! the sets that have answered (`confirming_sets`). If another set later names that group as a reader, `has_skipped`
+//! decides whether to *rewind* the group to the beginning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,9 +102,10 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // Changes that the broker registers at the name servers have sequence numbers. `last_covered_registration` is the last one that a
-    // round has handled, and offset requests wait for it unless it is `None` (task not running). Set it before the task
-    // is first polled, so that early requests wait too.
+    // An offset request for a new topic should wait until a round has handled that topic. For this, the broker numbers
+    // its registrations at the name servers, and `last_covered_registration` is the last one whose topics a round has
+    // handled. `None` means that this task does not run, so that nothing waits. Set it before the task is first polled,
+    // so that early requests wait too.
     broker
         .positions
         .new_sets
@@ -491,7 +501,6 @@ impl DiscoveryClient<'_> {
         member: Target<'_>,
         reader: &TopicReader,
     ) -> Result<bool, PeerError> {
-        // A "late start" is recorded when a group without offsets starts after the first message.
         let start = self
             .broker
             .positions

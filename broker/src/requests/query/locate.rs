@@ -1,7 +1,12 @@
 //! Finds messages by key or id across all topics that the caller may read, and reports the delivery state of each (code
-//! 31009). The search covers delayed, uncommitted, retried and dead-lettered messages, first in the commit log and then
-//! in the archive (tiered storage). The answer's `gaps` say what could not be searched, and `is_cut` that a limit was
-//! reached.
+//! 31009). Searches first the commit log, and then the archive (tiered storage).
+//!
+//! One message can have several records: in an internal topic while it is delayed or uncommitted, in the topic to which
+//! it was sent, and in a group's retry or dead-letter topic. So `record.topic()`, where a record is stored, may differ
+//! from `state.topic`, where its message was sent.
+//!
+//! The answer lists the records in `messages`, and the groups that failed to consume them in `failures`. Its `gaps` say
+//! what could not be searched, and `is_cut` that a limit was reached.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,8 +93,8 @@ impl Search<'_> {
         first.map(str::to_owned).chain(others).collect()
     }
 
-    /// The end of the period to search in `topic`. It is unbounded for retries and dead letters, since later copies
-    /// show what became of a message from the period.
+    /// The end of the period to search in `topic`. A message from the period may have failed after it, so there is no
+    /// end for retry and dead-letter topics, nor for `SCHEDULE_TOPIC`, where retries wait for their delay.
     fn end_ms(&self, topic: &str) -> i64 {
         if is_retry_or_dlq_topic(topic) || topic == name::SCHEDULE_TOPIC {
             i64::MAX
@@ -135,8 +140,9 @@ impl Search<'_> {
         Ok(offsets)
     }
 
-    /// Searches the commit log. Returns the log offset below which the archive must be searched: the log's start, or
-    /// the oldest record read if retention has deleted that one's file meanwhile.
+    /// Searches the commit log, newest first. Returns the log offset below which the archive must be searched, normally
+    /// the log's start. If retention has meanwhile deleted records that this search has read, returns the offset of the
+    /// oldest of them, so that the archive does not report them again.
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;
@@ -214,7 +220,7 @@ impl Search<'_> {
         if !is_in_named_topic && self.topic.is_some_and(|topic| topic != state.topic) {
             return Ok(());
         }
-        // A retry or a dead letter shows that delivery to its group (`owner`) has failed.
+        // A retry or a dead letter shows that delivery to its group has failed.
         if let Some((group, consumption)) = state.failed_group.zip(state.state_after_failure)
             && self.rights.sees_group(group)
             && self.may_read(state.topic)

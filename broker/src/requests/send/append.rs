@@ -1,9 +1,11 @@
 //! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its socket, so that
 //! they share one acquisition of the append lock and are answered together.
 //!
-//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored. A send
-//! that must wait for a deduplication check is *parked*: it moves to a per-topic queue (`PendingQueues`), and a
-//! separate task finishes it.
+//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored.
+//!
+//! A send to a deduplicated topic may have to wait, for example while the topic's recent messages are loaded. It is
+//! then *parked*: a separate task stores and answers it. To keep their order, the connection's later sends to that
+//! topic are parked behind it, in `PendingQueues`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +67,11 @@ pub(crate) async fn append_collected(
     session.timer.stage();
 }
 
-/// Waits for the connection's parked sends and, with quick failover, briefly for slaves if the store refuses appends.
-/// Both are rare, so their futures are boxed to keep the task of every connection small.
+/// Handles two rare cases before a batch is planned. Their futures are boxed to keep the task of every connection
+/// small.
+///
+/// - Parked sends that nothing blocks any more get to finish, so that the new sends need not be parked behind them.
+/// - With `quickFailover`, if the store refuses appends, a brief wait for slaves may avoid a refusal.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
@@ -76,9 +81,9 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     }
 }
 
-/// Waits while the master refuses sends for lack of slaves, until `timings.hold` after that began. With `quickFailover`
-/// such gaps are usually brief: the master may write only under a short lease from its slaves, which any stall lets
-/// expire, and a newly elected master has no slaves for a moment.
+/// With `quickFailover`, a master often lacks slaves for just a moment: it may write only under a short lease from
+/// them, which any stall lets expire, and a newly elected master has none yet. So sends wait for the slaves instead of
+/// failing, until `timings.master_wait` after the master began to refuse sends.
 async fn wait_for_slaves(broker: &Broker) {
     let Some(since) = broker.slaves.refusing_sends_since() else {
         return;
@@ -101,6 +106,7 @@ fn plan_all<'b: 'q, 'q>(
     let broker = responder.broker;
     for request in requests {
         let planned = match request.message() {
+            // The send exceeds a rate quota, and `admit_or_refuse` has refused it.
             Ok(message) if !quotas.admit_or_refuse(request, &message.header, responder.answers) => {
                 continue;
             }
@@ -128,8 +134,9 @@ fn plan_all<'b: 'q, 'q>(
     quotas.finish();
 }
 
-/// Returns the location of the dead letter that this send would create, if it is stored already. That happens when a
-/// consumer believes that its send-back has failed, and sends a copy of the message to the retry topic.
+/// Avoids storing a dead letter twice. A consumer returns a failed message with a send-back request. If it believes
+/// that this request has failed, it sends a copy to the retry topic as an ordinary send, although the send-back may
+/// have created the dead letter already. Returns that letter's location, if there is one.
 #[cold]
 fn find_existing_dead_letter(
     broker: &Broker,
