@@ -1,7 +1,13 @@
-//! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute), by
-//! raising the topic's low watermark, below which messages are hidden. The messages may be on the local disk or in the
-//! archive (tiered storage). Only a master does this. It writes each new watermark to the journal, the metadata records
-//! in the commit log, from which its slaves apply it.
+//! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute). The
+//! messages may be on the local disk or in the archive (tiered storage).
+//!
+//! Each round computes a topic's *cutoff*, the current time minus its retention. It then raises the topic's *low
+//! watermark*, below which messages are hidden, to the first message stored at or after the cutoff. Only a master does
+//! this. It writes each new watermark to the journal (the metadata records in the commit log), from which its slaves
+//! apply it.
+//!
+//! An archived topic also has a *recorded retention* in the broker's metadata, which only an admin request can shorten.
+//! If that is longer than `reserve.time`, it applies instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,6 +90,8 @@ impl Retention {
         self.stopping.run_until_cancelled(work).await;
     }
 
+    /// A round runs once a minute, and sooner after a failure or a change of any topic. That holds for both tiers:
+    /// `expire` applies the archive's longer period to each topic separately.
     fn is_round_due(&self, tier: Tier) -> bool {
         let version = self.topics.version();
         let now_ms = self.clock.now_ms();
@@ -152,8 +160,8 @@ impl Retention {
 
     /// Runs one round of expiry over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // Skip the round if metadata cannot be written, or if this master's queues still lack messages from before its
-        // start, so that the search for the cutoff would be unreliable.
+        // Skip the round if metadata cannot be written. Also skip it while a new master is still restoring or indexing
+        // the end of its log: its queues lack messages, so the search for the cutoff would be unreliable.
         if self.log.check_changes_allowed().is_err() || self.log.awaits_messages() {
             return;
         }
@@ -162,8 +170,8 @@ impl Retention {
         if !self.log.catch_up.is_current() {
             return;
         }
-        // `ages` has the current time and the corrections for known clock jumps. It is unavailable while expiry is
-        // suspended.
+        // Message ages depend on the wall clock, which can jump. `ages` checks the clock, and returns the current time
+        // with corrections for the known jumps. If the check fails, expiry is suspended, and `problem` reports why.
         let Ok(ages) = self.log.expiry_clock.ages() else {
             return;
         };
@@ -178,7 +186,8 @@ impl Retention {
             .reserve_times()
             .filter(|(topic, _)| self.tier_of(topic) == tier)
             .filter(|(topic, _)| {
-                // A restored store expires only topics that are not archived, whose recorded retention is 0.
+                // A store that was restored from a backup skips its archived topics. A recorded retention of 0 means
+                // that the topic is not archived.
                 !is_restored || self.log.tables().recorded_retention_hours(topic) == 0
             })
         {

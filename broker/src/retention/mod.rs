@@ -54,9 +54,12 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
-        // In the archive, messages below the watermark stay recoverable for a while. Purged ones must not, so record
-        // the purge. It normally covers everything below the watermark. But if nothing was removed, expiry may already
-        // have moved the watermark past `before_ms`, and the messages after that time must stay recoverable.
+        // The archive (tiered storage) keeps the messages below the watermark recoverable for a grace period. A purge
+        // must be final, so `record_purge` ends that: for all of them with `None`, or only for those before a time.
+        //
+        // If this purge has raised the watermark, all of them are meant. If it has removed nothing, expiry may already
+        // have raised the watermark past `before_ms`. The messages after that time have only expired, and must stay
+        // recoverable.
         let purged_only_before_ms = if count == 0 { before_ms } else { None };
         let change = self.log.record_purge(topic, purged_only_before_ms)?;
         tracing::info!(topic, before_ms, count, "topic purged");
@@ -71,8 +74,9 @@ impl Retention {
         before_ms: Option<i64>,
         corrections: &Corrections,
     ) -> Result<(PendingChange, i64), Refusal> {
-        // Remember the log's end, to detect below whether the topic is deleted meanwhile. Holding `writer`, the
-        // journal's lock, ensures that no deletion is half done.
+        // The search for the watermark runs without the journal's lock (`writer`), so the topic may be deleted
+        // meanwhile. Remember the log's end, to detect a deletion after that offset. Taking the lock for this moment
+        // ensures that no deletion is half done.
         let log_end_before = self.log.writer().map(|_writer| self.log.end())?;
         let low_watermark = match before_ms {
             Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,

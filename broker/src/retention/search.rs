@@ -1,6 +1,14 @@
 //! Converts a retention cutoff time into a topic's low watermark: the commit log offset and the queue offsets below
 //! which messages are hidden as expired. Searches the local log and the archive, whose *segments* hold older messages
-//! in object storage. Allows for store times that are out of order after a clock change.
+//! in object storage.
+//!
+//! With a correct clock, one binary search by store time in each queue would do. Two further searches keep a wrong
+//! clock from expiring messages early. Each can only lower the result:
+//!
+//! - If the clock was set back, the times are not sorted. With the times 1, 8, 2, 3, 9 and the cutoff 5, a binary
+//!   search can end at 9 and expire 8. `first_unexpired` looks for such a message.
+//! - `Corrections` name the parts of the log that are known to be younger than their store times say. If there are any,
+//!   `partition_point` repeats the search with the corrected times.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -39,11 +47,12 @@ impl Retention {
         {
             return Ok(LowWatermark::default());
         }
-        // Read the dispatch position first, so that the consume queues have every message below it.
+        // `below` becomes the watermark's log offset. It starts at the dispatch position, which is read first so that
+        // the consume queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
-        // If the clock was set back and this broker has no correction for it, unexpired messages can precede expired
-        // ones, and a binary search may pass over them. So the code below also searches for store times in this range.
+        // The store times of messages that must be kept even if expired ones follow them. Times in the future do not
+        // count.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
         // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
@@ -69,7 +78,8 @@ impl Retention {
             expired_ranges.push((id, start..end));
             below = first_kept.map_or(below, |kept| below.min(kept.physical_offset()));
         }
-        // Also keep any archive segment (covering the log offsets `from..to`) whose newest message has not expired.
+        // `first_unexpired` has read only local messages. For the archive, stop at the first segment (covering the log
+        // offsets `from..to`) whose newest message has not expired.
         if let Some(unexpired_segment) = segments
             .iter()
             .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
@@ -83,8 +93,8 @@ impl Retention {
         let have_deleted_messages_expired = log_begins_ms
             .is_some_and(|begins_ms| is_expired_at(log_start, begins_ms))
             && log_start <= below;
-        // Phase 2: convert `below` into each queue's first kept offset. Name only the queues in which that hides
-        // messages, here or on a slave.
+        // Phase 2: convert `below` into each queue's first kept offset. That may keep some expired messages, since one
+        // log offset applies to all queues. Name only the queues in which it hides messages, here or on a slave.
         let mut first_offsets = BTreeMap::new();
         for (id, offsets) in expired_ranges {
             let first = self.partition_point(topic, id, offsets.clone(), |message| {
