@@ -3,8 +3,15 @@
 //! `Selector` is a filter's compiled expression.
 //!
 //! When a message is dispatched to its consume queue, its topic's filters are evaluated and the matches are stored with
-//! the queue entry as bloom filter *bits*. Pulls can then skip the message without reading it. A filter that no
-//! consumer uses is *dead*, and is removed after a while.
+//! the queue entry as bloom filter *bits* (`bits_of`). A pull whose filter's bits are not all set skips the message
+//! without reading it.
+//!
+//! The bits' positions depend only on group and topic, not on the expression. For a message that was dispatched before
+//! the filter was registered, they are unset or belong to the group's previous filter, and a pull could wrongly skip
+//! it. So each filter has a time, `bits_valid_after_ms`, up to which pulls ignore the bits.
+//!
+//! A filter that no consumer uses is *dead*. Its bits are still computed, so a heartbeat can revive it, until `save`
+//! removes it after a while.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -43,8 +50,7 @@ struct Registered {
     selector: Arc<Selector>,
     /// The bloom bits that are set for a message that this filter matches.
     bit_positions: Arc<[u32]>,
-    /// Only messages stored after this time have valid bits for this filter. Earlier bits may have been computed for a
-    /// previous filter of the group.
+    /// Only messages stored after this time have valid bits for this filter. Normally the filter's `born_time`.
     bits_valid_after_ms: i64,
     /// Distinguishes this filter from earlier filters of the same group.
     generation: i64,
@@ -340,7 +346,8 @@ impl RegisteredFilters {
         let groups = topics.entry(subscription.topic.clone()).or_default();
         let new_filter = || {
             self.compile(ConsumerFilterData {
-                // Messages that are already dispatched are not newer than this, even if the clock was changed.
+                // The bits count as valid after `born_time`. So it must not lie before any message that is already
+                // dispatched, even if the clock was set back.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
                 consumer_group: group.to_owned(),
