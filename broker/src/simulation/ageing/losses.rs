@@ -2,8 +2,13 @@
 //! one archive object and listed by a record in the journal (the broker's metadata log). Here a segment loses its
 //! object, its journal record or both, and a simulated operator follows `docs/reference/recovery.md`.
 //!
-//! The archive is the brokers' long-term object storage. `self.set()` is the simulated broker set (a master and its
-//! slaves), and a `model` is the expected state against which it is checked.
+//! The operator's remedy for a lost object is `mqadmin archive adopt` (`adopt_archive`). If the object was put back
+//! first, its messages are readable again. If it is still missing, the master counts its messages as lost, and readers
+//! skip them.
+//!
+//! The archive is the brokers' long-term object storage. `broker_set()` is the simulated master with its slaves. Two
+//! models hold the expected state: `self.model` knows which messages must still be readable, and the broker set's
+//! `model` knows up to which offset the commit log was deleted (`expiry.log_offset`).
 
 use minimq_archive::Segment;
 use minimq_protocol::Command;
@@ -107,6 +112,7 @@ impl Ageing<'_> {
             .mark_lost(&(segment.from..segment.to.min(log_start)))
             + self.model.failed_sends;
         self.adopt_archive();
+        // Pull every message. Those that had to be readable before the loss, and are skipped now, give the lower bound.
         let readings = self.read_until_settled().into_iter().zip(required);
         let skipped = readings
             .filter(|(reading, was_required)| *was_required && *reading == ReadOutcome::Skipped)

@@ -23,9 +23,11 @@ fn kind_of(key: &str) -> Kind {
     Kind::split(key).unwrap().0
 }
 
-/// Chooses the entries of the new catalog. Each set may have a copy of an earlier catalog, and the name servers may
-/// still hold one (`existing`). Takes the newest of these without its tombstones, and the newest users. If no set has a
-/// copy, takes the first set's local settings (`own`).
+/// Chooses the entries of the new catalog, as values by key. `existing` is what the name servers hold now.
+///
+/// - If no set has applied a catalog yet, the first set's local settings (`own`) are taken.
+/// - Otherwise the catalog is being rebuilt, and the newest of `existing` and the sets' copies of it is taken, without
+///   its tombstones (the entries that record deletions).
 fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, Opaque> {
     let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
     let newest = sets
@@ -39,7 +41,8 @@ fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, O
         }
         _ => newest.copy.iter().map(value_of).collect(),
     };
-    // Drop the tombstones (`Mark`, `DroppedMarks`). Users have their own version, so they are chosen separately.
+    // Drop the tombstones (`Mark`, `DroppedMarks`), and choose the users separately. A set's copy of the catalog has no
+    // users: they are among its local settings, and `users_version` says from which revision they come.
     values.retain(|key, _| !matches!(kind_of(key), Kind::Mark | Kind::DroppedMarks | Kind::User));
     let set_with_newest_users = sets
         .iter()

@@ -3,8 +3,12 @@
 //! or failing over.
 //!
 //! Time advances in *ticks*. `cluster init` creates the catalog, or rebuilds it after a loss. A deleted topic leaves
-//! a *tombstone* in it. A broker's *term* is a period without a restart or a role change. Tasks return `None` if a
-//! request did not succeed.
+//! a *tombstone* in it. Tasks return `None` if a request did not succeed.
+//!
+//! Brokers apply catalog changes with a delay, so the checks must know how stale an answer may be. The model tracks
+//! this for each *term* of a broker, a period without a restart or a role change. The term's *horizon* is a point in
+//! time: a broker that serves requests must have applied all changes that were acknowledged before it. A horizon of 0
+//! requires nothing.
 //!
 //! | module | contents |
 //! |---|---|
@@ -287,6 +291,7 @@ impl ClusterRun {
     /// case, and later deletions would hide its effects.
     fn simulate_missed_deletion(&mut self) {
         let set = self.any_set();
+        // This disconnects the set from the catalog, and also starts the deletion at the other set.
         faults::cut_off_until(self, set, NEVER_MS);
         let until_ms = now_ms() + TOMBSTONE_GRACE_MS + 2_000;
         self.retry_until("the end of the grace", |_| {
@@ -419,8 +424,12 @@ impl ClusterRun {
         self.world.tick();
     }
 
-    /// Updates the model's record of a broker's current role. Returns whether a new term has begun, through a start or
-    /// a role change.
+    /// Updates the model's record of a broker's term. Returns whether a new term has begun, through a start or a role
+    /// change.
+    ///
+    /// A term has two horizons. `initial_horizon_ms` is what the broker waits to reach before it begins to serve.
+    /// `followed_horizon_ms` starts at 0, and `pass_tick` advances it once the broker has been able to follow the
+    /// catalog for a while.
     fn update_term(&self, set: usize, host: usize) -> bool {
         let set = &self.world.sets[set];
         let host = &set.hosts[host];
@@ -442,8 +451,7 @@ impl ClusterRun {
             let started_ms = now_ms() - QUIET_TICK.as_millis() as i64;
             let is_handover = previous_term.is_some()
                 && network.handover_epoch == Some(network.elected_set().epoch - 1);
-            // Before it serves, the broker must apply the catalog changes acknowledged before this time; 0 requires
-            // nothing. A new master must catch up fully, except after a planned handover.
+            // A new master must catch up fully before it serves, except after a planned handover.
             let initial_horizon_ms = if is_master && has_catalog && !is_handover {
                 started_ms
             } else if previous_term.is_none() && reaches_catalog {

@@ -3,6 +3,11 @@
 //!
 //! An `Operator` is a simulated client that is connected to one broker; `client.scenario.name` is that broker's set. It
 //! records its requests in the *model*, the expected state. A method returns `None` if a request failed.
+//!
+//! Brokers apply metadata changes with a lag, so a broker may rightly accept a message for a topic that was just
+//! deleted. The checks allow for that with the broker's *horizon*: it must have applied all changes that were
+//! acknowledged before that time. The model derives the horizon from the broker's *term*, its current period without a
+//! restart or role change.
 
 use std::collections::BTreeSet;
 
@@ -113,7 +118,6 @@ impl Operator {
     /// Sends a message whose body is its index in the model, and records the attempt there. `horizon_ms` and
     /// `log_offset` are filled in after the answer.
     pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
-        // A term is a period in which the broker keeps its role.
         let (set, term) = (self.client.scenario.name, self.term());
         let number = self.model.get().messages.len();
         self.model.get().messages.push(Message {
@@ -129,14 +133,13 @@ impl Operator {
             .log_event(format!("message {number} to {topic} is {outcome:?}"));
         self.model.get().messages[number].attempt.end(outcome);
         let answer = answer.0?;
-        // When it answered, the broker must have applied all metadata changes acknowledged before some time, its
-        // horizon. The model derives that from the broker's term. A forwarded send was handled by another broker, so
-        // this term says nothing about it.
+        // A forwarded send was handled by another broker, so this broker's term says nothing about it. Without a term
+        // the horizon is 0, which requires nothing.
         let term = term.filter(|_| !answer.ext.contains(FORWARDED));
         let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
         self.model.get().messages[number].horizon_ms = horizon_ms;
-        // The answer shows whether the broker considers its set drained (closed for sends). Assert that the drain
-        // commands so far allow that state.
+        // The answer shows whether the broker considers its set drained (closed for sends): this refusal means yes, and
+        // an acknowledgement means no. `check` asserts that the drain commands so far allow that state.
         if answer.remark().contains("is draining") {
             self.check(Setting::Drained(set), Setting::PRESENT, term);
         }
