@@ -1,9 +1,16 @@
 //! The table of what the archive (object storage or a folder) holds of each topic: *segments*, which are objects with
 //! old messages. The table is persisted in the journal, the broker's replicated log of metadata changes.
 //!
-//! A segment is listed after its object is written. To delete it, it is first *retired* (taken off the list). Messages
-//! below a topic's *low watermark* have expired or were purged. Expiry can be undone by lowering the watermark; a purge
-//! cannot.
+//! A segment goes through these stages:
+//!
+//! 1. *Listed* in `segments`, once its object is written.
+//! 2. *Expired*: the topic's *low watermark*, the log offset below which messages are hidden, has passed it. It stays
+//!    listed for a grace period, in which lowering the watermark brings its messages back.
+//! 3. *Retired*: moved to `retired`, and no longer read.
+//! 4. Forgotten, once its object is deleted.
+//!
+//! An operator's *purge* raises the watermark too, but must not be undone. So `purged` records how far purges have
+//! reached.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -76,8 +83,12 @@ impl ArchivedTopic {
         self.hours > 0 || !self.segments.is_empty()
     }
 
-    /// The edit that makes the removal of the messages below `watermark` irreversible. With `before_ms`, it extends at
-    /// most to the end of the last segment that begins before that time. `None` if there is nothing to record.
+    /// The edit that makes a purge final, by raising `purged` to the topic's low watermark. `None` if there is nothing
+    /// to record.
+    ///
+    /// Expiry may have raised `watermark` beyond the time up to which the operator has purged. That time is then given
+    /// as `before_ms`, and the edit ends with the last segment that begins before it, so that later segments stay
+    /// recoverable.
     pub(crate) fn purge_edit(
         &self,
         mut watermark: LowWatermark,
@@ -104,7 +115,7 @@ impl ArchivedTopic {
 
     fn apply(&mut self, edit: ArchiveEdit) {
         match edit {
-            // `below` is the watermark's log offset, and 0 removes the watermark.
+            // A purge limit at log offset 0 encodes "unknown".
             ArchiveEdit::Purged(watermark) if watermark.below == 0 => self.purged = None,
             ArchiveEdit::Purged(watermark) => self.purged.get_or_insert_default().raise(watermark),
             ArchiveEdit::Restored(log) => self.restored = Some(log),

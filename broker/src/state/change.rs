@@ -1,6 +1,9 @@
 //! The changes of the broker's metadata tables, and their binary encoding. Changes are stored in the *journal*:
 //! metadata records that lie between the messages in the commit log. A *snapshot* is a series of changes that rebuilds
-//! all tables. `broker/store/README.md` has the format.
+//! all tables.
+//!
+//! An encoded change is one byte for its kind (the numbers in `encode` and `decode_stored`), followed by its fields.
+//! Integers are varints, and strings and lists have a length prefix. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -62,7 +65,8 @@ pub(crate) enum Change {
         group: String,
         topic: Option<String>,
     },
-    /// A new group has started after a topic's first message, or has gone back to it.
+    /// Records that a group, taken for new, has started after a topic's first message. It is rewound if it turns out to
+    /// have read the topic at other brokers already; this change then removes the record.
     LateStart(LateStart),
     /// A group no longer subscribes to a topic for which it has offsets, or does so again.
     DroppedTopic(DroppedTopic),
@@ -160,8 +164,9 @@ impl Change {
 
     /// Appends the change's bytes.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        // Some newer changes are stored "in disguise": as an older kind under a reserved name, which earlier releases
-        // apply harmlessly. `decode` converts them back.
+        // An earlier release cannot decode a kind that it does not know. So some newer changes are stored "in
+        // disguise": as an older kind under a reserved name, which such a release applies harmlessly. For example,
+        // `QueueEnds` is stored as the `Offsets` of the group `minimq.queueEnds`. `decode` converts them back.
         if let Some(stored) = to_compat_form(self) {
             return stored.encode(out);
         }
@@ -430,8 +435,9 @@ impl Encoder<'_> {
         })
     }
 
-    /// Writes one change of a queue's POP state. The consumer that holds a message (`holder`) is not stored, and is
-    /// decoded as 0.
+    /// Writes one change of a group's POP state in a queue. That state is a cursor (the next new message) and *runs* of
+    /// consecutive unacknowledged messages. The consumer that holds a message (`holder`) is not stored, and is decoded
+    /// as 0.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),
@@ -533,8 +539,7 @@ impl<'b> Decoder<'_, 'b> {
                 let group_hash = read_u32()?;
                 let delivered_ms = self.number()?;
                 let due_ms = delivered_ms.wrapping_add(self.number()?);
-                // A run is a range of consecutive unacknowledged messages. It is never empty, and a run with an
-                // ordering key (`key != 0`) has exactly one message.
+                // A run is never empty, and an ordered run (`group_hash != 0`) has exactly one message.
                 (len == 1 || len > 1 && group_hash == 0).then_some(Step::AddPending(
                     start,
                     PendingRun {

@@ -35,6 +35,7 @@ pub(crate) enum ExpiryEdit {
     RetentionPeriods(Vec<RetentionPeriod>),
     /// Replaces all clock corrections that one broker has made.
     Corrections {
+        /// A random id that the broker has chosen for its corrections. It is not the `brokerId` of the configuration.
         broker_id: i64,
         corrections: Corrections,
     },

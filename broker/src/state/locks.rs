@@ -1,5 +1,12 @@
 //! The table of queue locks, with which an ordered consumer gets exclusive use of a queue within its group. A lock
 //! expires unless its holder renews it.
+//!
+//! Taking or releasing a lock is written to the journal (the broker's replicated metadata log), but a renewal happens
+//! only in memory. So a lock request has three steps:
+//!
+//! 1. `lockable_by` finds the queues that the client may newly lock.
+//! 2. The caller writes those locks to the journal, which applies them with `set`.
+//! 3. `renew` refreshes the requested locks that the client now holds.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -67,8 +74,8 @@ impl QueueLocks {
         queues.iter().filter(is_free).cloned().collect()
     }
 
-    /// Renews the client's locks on `queues`. Returns `(queue, needs_new_lock)` pairs: `false` for a renewed lock, and
-    /// `true` for a free queue, which the caller still has to lock. Omits queues that another client holds.
+    /// Renews the client's locks on `queues`, but takes no new lock. Returns `(queue, is_free)` pairs: `false` for a
+    /// renewed lock, and `true` for a queue that nobody holds. Omits queues that another client holds.
     pub(crate) fn renew(
         &self,
         group: &str,
@@ -90,7 +97,7 @@ impl QueueLocks {
         queues.into_iter().filter_map(&mut claim).collect()
     }
 
-    /// Counts every lock as renewed at this time.
+    /// Counts every lock as renewed at this time. A new master needs this, because the journal has no renewals.
     pub(crate) fn renew_all(&self, time_ms: i64) {
         let mut groups = self.groups.lock();
         groups
