@@ -17,6 +17,9 @@ pub(crate) struct PullProgress {
 }
 
 /// The queue offsets of two runs of consecutive dropped messages. Other runs are forgotten.
+///
+/// For example, the group has committed offset 10, the filter drops 10..50, delivers 50, and drops 51..90. Until
+/// message 50 is committed, the lag must skip the earlier run, and afterwards the latest one.
 #[derive(Debug, Default)]
 struct DroppedRuns {
     latest: Range<i64>,
