@@ -26,7 +26,10 @@ pub const RESTORED: &str = "restored";
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 
 /// The queue list for a backup that starts at log offset `first`, in the format of the file `queues`. It has what
-/// cannot be derived from the log: the offsets at which queues begin, and the deleted topics.
+/// cannot be derived from the log, in two kinds of tab-separated lines:
+///
+/// - `TOPIC QUEUE_ID OFFSET`: the queue begins at this queue offset.
+/// - `TOPIC deleted OFFSET`: the topic's messages below this log offset are deleted.
 pub fn catalogue(store: &Store, first: i64) -> String {
     let mut text = String::new();
     for queue in store.queues().all() {
@@ -49,6 +52,9 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 
 /// Filters the queue list `text` for a log that ends at `end`: drops the topic deletions after `end`, and keeps the
 /// queues' start offsets only if `with_queues` is set.
+///
+/// A restore joins the lists of two backup runs. The start offsets come only from the run with which the restored log
+/// begins. The deletions also come from the last run.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
     let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),
@@ -60,8 +66,10 @@ pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
         .collect()
 }
 
-/// Writes a restored store. Until [`Restoring::finish`], the log's folder has a temporary name, so that no broker opens
-/// an incomplete log.
+/// Writes a restored store: call `begin`, then `write` for each piece of the log in order, and then `finish`. A restore
+/// to a point in time passes an earlier end to `finish`, which discards what was written beyond it.
+///
+/// Until [`Restoring::finish`], the log's folder has a temporary name, so that no broker opens an incomplete log.
 #[derive(Debug)]
 pub struct Restoring {
     root: PathBuf,

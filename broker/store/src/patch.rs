@@ -30,31 +30,38 @@ use crate::store::Store;
 const MAX_SEARCH_BYTES: i64 = 16 << 20;
 
 /// The log range of the journal's last record, if that record was on disk and is now corrupt or truncated.
+///
+/// Corruption may destroy a record's header, its topic name or all of it, so no single sign is enough. This takes the
+/// latest candidate from four sources:
+///
+/// 1. The record with which the journal's consume queue ended before recovery, if the queue is shorter now.
+/// 2. Journal records that recovery has truncated from the log (`report.cut`).
+/// 3. A corrupt record that recovery has recognised as the journal's by its header (`last_corrupt_record`).
+/// 4. Corrupt ranges whose bytes contain the journal's topic name.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let (pre_recovery, report) = (store.pre_recovery(), store.log_store().report());
+    // The log offset at which the last record in the journal's consume queue ends, after recovery.
     let queue_end = store
         .queues()
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
-    // A missing record counts as lost if the last shutdown was clean, if recovery had to truncate data (`cut`), or if
-    // the record lies within the recovered log. Otherwise the broker crashed and the log just ends in zeros, so the
-    // record never reached the disk.
+    // After a crash, a queue entry may point to a record that never reached the disk, and the log just ends in zeros
+    // before it. That is no loss. It is ruled out if the shutdown was clean, if recovery had to truncate data, or if
+    // the record lies within the recovered log.
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
-    // There are four sources of candidates. First: the record with which the journal's queue ended before recovery, if
-    // the queue is shorter now.
     let dropped_from_queue = pre_recovery
         .last_journal_record
         .clone()
         .filter(|log_range| is_loss(log_range) && log_range.end > queue_end);
-    // Second: journal records that recovery truncated. These two sources count only if the record was flushed.
     let truncated = report
         .cut
         .iter()
         .flat_map(|cut| &cut.records)
         .filter_map(journal_record_range);
+    // Sources 1 and 2 count only if the record was flushed.
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
@@ -63,8 +70,6 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
-    // Third: corrupt ranges that contain the journal's topic name. Fourth: `last_corrupt_record`, a corrupt journal record that
-    // recovery recognised by its header.
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()

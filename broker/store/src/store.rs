@@ -4,6 +4,15 @@
 //! more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and index are
 //! flushed, the log is closed.
 //!
+//! All topics share the log, so deleting a topic leaves its records there. The store removes its queues, and remembers
+//! a log offset below which the topic's records count as deleted. Later records belong to a *recreated* topic of the
+//! same name, whose queue offsets start at 0. There are two ways to delete:
+//!
+//! - `delete_topic_below` is the usual one. The broker has written a metadata record of the deletion to the log, which
+//!   gives every replica the same offset.
+//! - `delete_topic` and `clean_unused_topics` have no such record, and use the current end of the log. The former
+//!   serves a slave whose master writes no metadata records, such as RocketMQ.
+//!
 //! Threads: `store-dispatch` (log → queues), `store-index` (log → index), `store-ckpt` (queues and index → disk),
 //! `store-cleaner` (old files), and those of [`LogStore`].
 
@@ -363,8 +372,9 @@ impl Store {
         if below <= self.log().min_offset() || self.queues.is_deleted(topic, below.get()) {
             return Ok(());
         }
-        // Recompute the topic's next offsets while both dispatch and appends are blocked. If the topic has no messages,
-        // there is nothing to delete.
+        // The recreated topic may already have messages, so its queue offsets cannot simply be reset to 0. Recompute
+        // them with dispatch paused (`skip_deleted_topic`) and appends blocked (`with_queue_offsets`). Both pass on the
+        // result, which is false if there are no messages to delete.
         let recount =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);

@@ -490,6 +490,15 @@ impl Appender {
 
     /// Checks that `len` more bytes can be written without using space that is withheld from this author. Errors are
     /// those of `Appender::ensure_room`.
+    ///
+    /// A broker with a full disk must still be able to change its metadata and to free space, and both need appends. So
+    /// two amounts are withheld from producers:
+    ///
+    /// - The *headroom*, at the end of the current file, lets the journal go on if no next file can be created.
+    /// - The *reserve*, on the disk, takes what must be rewritten before the oldest file can be deleted.
+    ///
+    /// The journal may use both. `Author::Timer` may use the reserve and half of the headroom while it copies messages
+    /// out of the oldest file, and is otherwise treated like a producer.
     fn check_room(
         &self,
         current: &ActiveFile,
@@ -497,7 +506,6 @@ impl Appender {
         len: usize,
     ) -> Result<(), Option<Arc<Refusal>>> {
         let headroom = self.journal_headroom.load(Ordering::Relaxed);
-        // The bytes that this author must leave free: at the end of the file (`headroom`) and on the disk (`reserve`).
         let (headroom, reserve) = match author {
             Author::Timer if self.timer_may_use_reserve.load(Ordering::Relaxed) => {
                 (headroom / 2, 0)

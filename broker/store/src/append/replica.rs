@@ -4,6 +4,11 @@
 //! All records are checked before the append lock is taken, including their bodies, so that only valid records are
 //! written. Under the lock they are copied, one file at a time, and the next offsets of their queues are updated, so
 //! that the slave can become a master. An *end mark* is the blank record that covers the unused rest of a full file.
+//!
+//! There are three entry points, which all end in `append_bytes`: `append_records` for intact records, `append_hole`
+//! for a range that is corrupt at the master too, and `append_replica` for unchecked bytes. None of them waits for
+//! room. If a background thread (the *preallocator*) has not prepared the file yet, they return `Waiting` with a ticket
+//! to wait on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -156,7 +161,8 @@ impl<'a> FileChunk<'a> {
 
 impl Appender {
     /// Validates complete records of the master's log, and appends them at offset `at`, which must be the end of the
-    /// local log.
+    /// local log. After `Waiting`, the records for earlier files may already be appended, so the caller must continue
+    /// from the log's new end.
     pub(crate) fn append_records(
         &self,
         at: PhysicalOffset,
@@ -239,6 +245,7 @@ impl Appender {
         bytes: &[u8],
         on_written: impl FnOnce(&mut QueueOffsets, i64) -> i64,
     ) -> Result<ReplicaAppended, AppendError> {
+        // Take the ticket before checking for room, so that a wait on it cannot miss room that appears in between.
         let ticket = self.preallocator.ticket();
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -270,6 +277,8 @@ impl Appender {
             .store(self.uptime_ms(Instant::now()), Ordering::Relaxed);
         memory.copy_from_slice(bytes);
         current.writer.advance(bytes.len());
+        // Publishing has two steps: this one for the bytes in the file, which can fail on a full disk, and
+        // `log.publish` below, which moves the log's end for readers.
         let published = current.publish();
         self.locked_since_ms.store(0, Ordering::Relaxed);
         published.map_err(AppendError::NoNextFile)?;

@@ -1,7 +1,10 @@
 //! A handle to a commit log file that can be closed and reopened, to limit the number of open file descriptors.
 //!
-//! While *pinned*, the handle holds the file open itself. Otherwise the file is in a shared cache of open files, which
-//! may close it at any time; `get_or_open` then reopens it.
+//! Normally the file is in a shared cache of open files, which may close it at any time; `get_or_open` then reopens it.
+//! While *pinned*, the handle holds the file open itself. A file is pinned in two situations:
+//!
+//! - From when it is mapped for appends until it is synced to its end.
+//! - Just before it is deleted, so that current readers can finish although it cannot be reopened.
 
 use std::io;
 use std::sync::Arc;

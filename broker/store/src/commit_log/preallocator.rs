@@ -7,6 +7,10 @@
 //! append and `ready_until` depends on the load: it is short while few messages arrive, and doubles while appends use
 //! it up quickly.
 //!
+//! An append first takes a `ticket`, and then calls `check_ready` for its pages, and `check_spare` and `take_spare` if
+//! it needs the next file. If they are not ready, its caller waits with the ticket (`wait`, or `changed_since` in async
+//! code) and tries again. After writing, the append calls `on_appended`.
+//!
 //! Preparing a page means writing zeros to it and *populating* it: faulting it into the file's mapping.
 //!
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
@@ -480,7 +484,8 @@ impl Preallocator {
         Ok(true)
     }
 
-    /// Fills a file with zeros up to `to`, except where this was already done, and syncs it.
+    /// Fills a file with zeros up to the log offset `to`, and syncs it. Skips what is already zeroed, and everything
+    /// below `ready_until`, where appends may have written.
     fn zero_and_sync(&self, file: &LogFile, to: i64) -> Result<(), Refusal> {
         let from = file
             .zeroed_to()

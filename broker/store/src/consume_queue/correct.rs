@@ -1,8 +1,15 @@
-//! Replaces corrupt entries of a consume queue, and checks at startup that the queue's files still hold what the queue
-//! list (the file `queues`, written at each checkpoint) recorded for them. A *filler* is an entry that occupies a queue
-//! offset without a message.
+//! The methods of a consume queue that deal with corrupt or lost entries. An *entry* maps a queue offset to a record in
+//! the commit log. A *filler* is an entry that occupies a queue offset without a message.
 //!
-//! The correct entries are computed from the commit log elsewhere, in `read::rebuild`.
+//! While the store runs, `read::rebuild` repairs wrong entries. It notes the queue's `generation`, computes the correct
+//! entries from the log, compares them with `stored_entries`, and writes them with `replace`.
+//!
+//! Lost entries are detected with the *queue list* (the file `queues`), in which each checkpoint records every queue's
+//! `extent`. At startup, recovery compares the queue's files with that extent:
+//!
+//! 1. `confirm_end` and `has_lost_first_entries` detect entries that are missing at either end. Such a queue is rebuilt
+//!    from the log.
+//! 2. If the log itself has lost the queue's last messages, `restore_end` fills their offsets.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -60,9 +67,10 @@ impl ConsumeQueue {
             || queue_offset < self.stored_min()
     }
 
-    /// Called when the log turns out to have an intact record for this queue offset. Widens the queue's minimum offset
-    /// and `physical_end` to include it. They may exclude it because its entry was corrupt and looked expired, or was a
-    /// filler at the queue's end.
+    /// Widens the queue's bounds to include an intact record that was found in the log, so that its wrong entry can be
+    /// rebuilt. The wrong entry may have narrowed them in two ways: if it looked expired, the minimum offset has moved
+    /// past it; if it was a filler at the queue's end, `physical_end` (the log offset after the queue's last record)
+    /// stops short of the record.
     pub(crate) fn extend_to_record(
         &self,
         queue_offset: i64,
@@ -77,7 +85,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// A counter that changes whenever queue offsets may be reassigned to other messages.
+    /// A counter that changes when the queue is truncated or reset, after which its offsets may go to other messages.
+    /// Corrections that were computed under an older generation must not be written.
     pub(crate) fn generation(&self) -> u64 {
         self.writer.lock().generation
     }
@@ -139,15 +148,17 @@ impl ConsumeQueue {
         log_min: i64,
     ) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // The missing messages have certainly expired only if the first remaining entry points to `log_min` or below.
-        // Filler has no log offset, so it proves nothing.
+        // The missing messages precede the first remaining one in the log. If that one is at `log_min` or below,
+        // retention has deleted them, and nothing is lost. A filler has no log offset, so it proves nothing.
         let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
-    /// Used in recovery. Adds filler up to the queue's next offset before the restart, or up to `listed_next` if that
-    /// is higher, so that no offset is assigned twice.
+    /// Used at the end of recovery, if the queue's last messages may have been lost in a corrupt range of the log. If
+    /// new messages reused their offsets, consumers that are already past them would skip those messages. So this adds
+    /// filler up to the end that the queue's files had before the restart, or up to `listed_next`, the end in the queue
+    /// list, if that is higher.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let next = writer.next_before_restart.max(listed_next);

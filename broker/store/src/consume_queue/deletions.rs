@@ -1,8 +1,14 @@
-//! Decides during recovery which records of the commit log get no consume-queue entry, because their topic was deleted.
+//! Keeps recovery from bringing deleted topics back. Deleting a topic removes its consume queues, but its records stay
+//! in the commit log. Recovery *dispatches* records from that log (gives each an entry in its consume queue), so it
+//! must know which ones to skip. There are two sources:
 //!
-//! This broker records its deletions in the *queue list* (the file `queues`). The store may also have been used by a
-//! RocketMQ 4.9.8 broker, which records none. Its deletions are inferred: if a record was once *dispatched* (given an
-//! entry in its consume queue) and that queue is now missing, the queue was deleted.
+//! 1. Recorded deletions. The *queue list* (the file `queues`) names the existing queues, and each deleted topic with
+//!    the log offset of its deletion.
+//! 2. Inferred deletions. The store may also have been used by a RocketMQ 4.9.8 broker, which records none. If a record
+//!    was once dispatched and its queue no longer exists, the queue must have been deleted.
+//!
+//! If mini-MQ wrote the store's checkpoint, `from_queue_list` uses both sources. If RocketMQ did, the queue list is not
+//! up to date, and only `by_empty_folders` can be used.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -20,7 +26,8 @@ pub(crate) type QueueIdsByTopic = HashMap<Box<str>, HashSet<i32>>;
 pub(crate) struct Deletions {
     /// Deleted topics, and the log offsets below which their messages are ignored.
     deleted: DeletedTopics,
-    /// Topics whose queues are built again from the whole log.
+    /// Deleted topics for which recovery cannot tell which queue entries predate the deletion, as after a crash during
+    /// it. Their queues are removed and rebuilt from the whole log, so a missing queue proves nothing.
     topics_to_rebuild: TopicsToRebuild,
     /// Whether the queue list was corrupt, so that any topic may have an unlisted deletion.
     is_incomplete: bool,
@@ -58,6 +65,8 @@ impl Deletions {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);
         }
+        // Below `entered_offset`, every record has had an entry in a listed queue. A checkpoint without that field
+        // falls back to the offset up to which the entries are on disk. Only the flushed part of the log counts.
         let flushed = checkpoint.flushed_offset.unwrap_or(0);
         let dispatched_below = checkpoint.entered_offset.or(checkpoint.dispatched_offset);
         Self {
@@ -78,15 +87,15 @@ impl Deletions {
         }
     }
 
-    /// As `from_queue_list`, but parses the queue list from `text`.
+    /// As `from_queue_list`, for inspecting a store without opening it. `text` is the content of the file `queues`.
     pub(crate) fn read(
         text: &str,
         checkpoint: &CheckpointContent,
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
-        // The closure claims that no queue has files. Every listed queue then appears in `lost()`, from which
-        // `from_queue_list` learns that it exists.
+        // `from_queue_list` learns the listed queues only from `lost()`, which has those without files. The closure
+        // answers "no files" for every queue, so that it gets them all.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)

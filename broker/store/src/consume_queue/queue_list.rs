@@ -64,7 +64,15 @@ pub(super) struct ListedQueue {
 /// For each deleted topic, the log offset below which its messages are deleted.
 pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 
-/// The file and its content.
+/// The file and its content. Recovery uses it in this order:
+///
+/// 1. Before the log is scanned: `read` and `complete_interrupted_deletions`, then `should_remove` for each queue on
+///    disk. `needs_rebuild` then says whether the whole log must be scanned.
+/// 2. Once the log's end is known: `undo_deletions` if the broker has replicas, then `take_lost` and `clamp_deletions`.
+///
+/// While the store runs, a deletion by a journal record is one call of `set_deleted_by_record`. Any other deletion is
+/// `begin_deletion`, followed by `set_deleted` or `cancel_deletion`. All these change only memory, until `write` is
+/// called.
 #[derive(Debug)]
 pub(super) struct QueueList {
     path: PathBuf,

@@ -8,6 +8,21 @@
 //! offset: records before that offset belong to the deleted topic, and later ones to a new topic of the same name. A
 //! `physical` offset is a commit log offset.
 //!
+//! Recovery calls these methods in order:
+//!
+//! 1. `load` opens the queues that have files.
+//! 2. `read_catalogue` and `discard_queues_with_lost_start` compare them with the queue list. A queue whose files are
+//!    missing or unusable is *lost*, and `lacks_any` then asks for a replay of the whole log.
+//! 3. `rewind` moves the queues back to where the replay of the log begins.
+//! 4. After the replay, a replicated store calls `undo_deletions`, in case the log has lost the record of a deletion.
+//! 5. `truncate` removes the entries beyond the log's end.
+//! 6. `finish_recovery` keeps the offsets of corrupt messages from being reused.
+//!
+//! A topic is deleted in one of two ways. If a journal record announces the deletion, `delete_below` is enough, since a
+//! restart replays that record. Without such a record, only the queue list can tell recovery: the store calls
+//! `begin_deletion`, persists the list (or calls `cancel_deletion` if that fails), restarts the topic's queue offsets
+//! at 0, and calls `delete_topics`.
+//!
 //! Not here: what happens inside one queue (`queue`).
 
 use std::collections::BTreeMap;
@@ -306,7 +321,8 @@ impl ConsumeQueues {
         Ok(queue_list.corrupt_count)
     }
 
-    /// Called before [`ConsumeQueues::read_catalogue`] if recovery will truncate the log at `at`.
+    /// Called before [`ConsumeQueues::read_catalogue`] if recovery will truncate the log at `at`. Deletions whose
+    /// journal records end after that offset are then undone as the queue list is read.
     pub(crate) fn set_truncation_offset(&self, at: i64) {
         self.queue_list.lock().set_truncation_offset(at);
     }

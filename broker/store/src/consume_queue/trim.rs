@@ -1,11 +1,20 @@
 //! Recovers the end of a consume queue at startup (`ConsumeQueue` of RocketMQ 4.9.8), and moves its start after
-//! retention has deleted commit-log files. `physical_offset` offsets are those of the log. A *filler* is an entry that
-//! occupies a queue offset without a message.
+//! retention has deleted commit-log files (`raise_min`, `clean`). A *physical* offset is an offset in the commit log.
+//! A *filler* is an entry that occupies a queue offset without a message.
 //!
-//! Recovery has three steps. [`ConsumeQueue::recover`] finds the entries on disk. [`ConsumeQueue::rewind`] moves
-//! back, in memory only, to the point from which the log is dispatched again; later entries remain readable for
-//! [`ConsumeQueue::record_starts`]. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has,
-//! and erases old bytes after the end, which a later recovery would take for entries.
+//! After a crash, a queue may lack entries for the log's last records, or have entries for records that the log has
+//! lost. Recovery corrects both:
+//!
+//! 1. [`ConsumeQueue::recover`] finds the end of the entries on disk (`on_disk.end`).
+//! 2. [`ConsumeQueue::rewind`] moves the queue's end (`max_offset`) back, in memory only, to where the scan of the log
+//!    begins.
+//! 3. The store scans the log, and *dispatches* each record again, that is, adds its entry. The old entries up to
+//!    `on_disk.end` remain readable for [`ConsumeQueue::record_starts`].
+//! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
+//!    end, which a later recovery would take for entries.
+//!
+//! The searches here read the queue's files, so methods first call `write_if_room`. It writes out the buffered entries,
+//! unless the disk is full.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -86,8 +95,9 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// The start of the file in which the search for the end begins: the third from the end, or an earlier one if
-    /// later entries may not be on disk. A power cut may remove whole files of unsynced entries and keep later ones.
+    /// The start of the file in which the search for the end begins, normally the third from the end. But a power cut
+    /// may lose whole files of unsynced entries and keep later ones, and a search that began after such a hole would
+    /// miss it. So this goes back to a file whose first entry is known to be synced, or else to the first file.
     fn scan_start(&self, contiguous_starts: &[i64], flushed_below: i64) -> Result<i64, StoreError> {
         let mut index = contiguous_starts.len().saturating_sub(RECOVERED_FILES);
         while index > 0 {
@@ -224,8 +234,9 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// As [`Self::next_message`], but skips entries that are out of order with a neighbour below `end`. They would
-    /// mislead a binary search.
+    /// As [`Self::next_message`], but skips an entry whose physical offset is out of order with that of an adjacent
+    /// entry. One of the two is corrupt, and would mislead a binary search. `end` is the end of the queue; entries from
+    /// there on are not compared.
     fn next_ordered_message(
         &self,
         mut queue_offsets: Range<i64>,
@@ -366,7 +377,9 @@ impl ConsumeQueue {
         Ok(entries(&bytes).next())
     }
 
-    /// Adds the start offsets of the records in `range`, as far as [`Self::recover`] has found entries.
+    /// Appends to `out` the position and size of this queue's records that start in the log range `range`, including
+    /// those that `rewind` has put beyond the queue's end. Recovery uses them to find the next record after a corrupt
+    /// one.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,

@@ -105,8 +105,13 @@ pub struct DamageList {
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
-    /// Loads the list from two files: `damaged` has the corrupt ranges inside the log, and `unrepaired` the ranges that
-    /// wait for a copy.
+    /// Loads the list from two files of ranges. A part's state follows from the files that have it:
+    ///
+    /// - Only `damaged`: `GivenUp`.
+    /// - Both `damaged` and `unrepaired`: `Unrepaired`.
+    /// - Only `unrepaired`: `LostEnd`.
+    ///
+    /// `Waiting` and `Skipped` parts are not saved, and have to be found again after a restart.
     pub(crate) fn load(disk: &Arc<dyn Disk>, root: &Path) -> Result<Self, StoreError> {
         let stored = DamageFiles::read(&**disk, root)?;
         let mut parts = Vec::new();
@@ -288,6 +293,10 @@ impl DamageList {
 
     /// Replaces the parts within the range that recovery has scanned by those that it has found, forgets the parts
     /// before `log_min`, and saves the list.
+    ///
+    /// A replicated store can still get a copy. It passes `Unrepaired` as `state_of_new_parts`, and as `lost_end` the
+    /// range, if any, that the log is known to have had after its recovered end. A standalone store passes `GivenUp`
+    /// and `None`.
     pub(crate) fn apply_recovery_report(
         &self,
         report: &RecoveryReport,

@@ -1,5 +1,15 @@
 //! Brings the data that is *derived* from the commit log, the consume queues and the key index, into agreement with the
-//! log. Recovery calls this through the trait `Derived` while it scans the log.
+//! log. Recovery calls the methods of the trait `Derived` in this order:
+//!
+//! 1. `will_cut`, only if a slave is about to truncate its log, and then `load`, which opens queues and index.
+//! 2. `needed_from` says from where the log must be replayed, and `rewind` makes the queues treat the entries of the
+//!    records to be replayed as absent.
+//! 3. The scan shows each intact record to `see`, and damaged ones to `see_damaged`. `accept` gives a replayed record
+//!    its queue entry, unless it `is_deleted`. If the log is damaged, `record_starts` tells the scan where records
+//!    begin according to the queues.
+//! 4. In a replicated store, `undo_deletions` revokes the topic deletions whose records the log has lost. If there are
+//!    any, the whole log is replayed.
+//! 5. `truncate` removes the entries beyond the end of the log, and `next_offsets` says where appends continue.
 //!
 //! The log still holds the records of deleted topics, so recovery must know the deletions, or it would recreate their
 //! queues.
@@ -160,11 +170,13 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // A recreated topic counts its queue offsets from 0 again, so the record's queue offset may already be taken.
-        // `add_to_queue` then empties the queue and starts it anew, but only if the queue's last record ends at or
-        // below the log offset returned here. Normally that is the start of the log, so all old messages must have
-        // expired. If recovery may itself have filled the queue with records from before the topic's deletion, there is
-        // no such limit.
+        // A recreated topic counts its queue offsets from 0 again, so another record may already have this record's
+        // queue offset. `add_to_queue` then either empties the queue and starts it anew with this record, or gives the
+        // record no entry. It empties the queue if all its records end at or below the log offset returned here:
+        //
+        // - Normally that is the start of the log, so only expired messages are dropped.
+        // - If recovery may itself have filled the queue with records from before the topic's deletion, there is no
+        //   limit.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,

@@ -88,6 +88,7 @@ pub trait FilterBits: Send + Sync {
 pub struct Dispatcher {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
+    /// Decides whether the store accepts appends. It refuses them while dispatch fails.
     gate: Arc<Gate>,
     listener: RwLock<Option<Arc<dyn DispatchListener>>>,
     filter_bits: RwLock<Option<Arc<dyn FilterBits>>>,
@@ -201,8 +202,8 @@ impl Dispatcher {
             && self.position() >= end
     }
 
-    /// Runs `work` with dispatch paused. Afterwards, dispatch skips the messages of the deleted `topic` that begin
-    /// below the log offset `below`.
+    /// Part of deleting `topic` at the log offset `below`. Earlier messages of the topic may still await dispatch, and
+    /// would recreate its queues, so dispatch skips them from now on. Runs `work` with dispatch paused.
     pub(crate) fn skip_deleted_topic<R>(
         &self,
         topic: &str,
@@ -231,8 +232,9 @@ impl Dispatcher {
     /// the dispatch thread. If another thread is dispatching, that thread handles the records: this call never waits.
     pub fn dispatch_here(&self) {
         for _ in 0..MAX_INLINE_BATCHES {
-            // If `try_lock` fails, the lock's holder has to dispatch this thread's records; it checks the log again
-            // after unlocking. This fence and the one below ensure that it then sees them.
+            // If `try_lock` fails, this thread leaves its records to the lock's holder, which checks the log again
+            // after unlocking. The risk is that both miss the other's write: this thread still sees the lock held, and
+            // the holder still sees the old end of the log. This fence and the one below rule that out.
             fence(Ordering::SeqCst);
             let Some(mut state) = self.state.try_lock() else {
                 return;
@@ -385,7 +387,7 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            // A queue is reset for a duplicate queue offset only during recovery. `|_| 0` disables that.
+            // Only recovery may reset a queue. No record ends at log offset 0, so `|_| 0` never allows it.
             add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
@@ -437,6 +439,7 @@ impl Dispatcher {
         if !listener.is_waiting() {
             return;
         }
+        // `dispatch_batch` has just validated these records.
         tailer.set_already_checked(true);
         let result = tailer.read_batch(range.start, range.end, |record| {
             if record.is_consumable() && !record.damaged {
@@ -468,10 +471,12 @@ struct DispatchState {
     deleted: Vec<(Box<str>, PhysicalOffset)>,
 }
 
-/// Adds the entry of a record to its consume queue.
+/// Adds the entry of a record to its consume queue. Used by the dispatcher and by recovery.
 ///
-/// The queue may already have another record at this queue offset. If all its records end at or before the log offset
-/// `restart_below(topic)`, it is reset and starts again with this record. Otherwise the record gets no entry.
+/// A topic that was deleted and recreated counts its queue offsets from 0 again. So recovery may find the record's
+/// queue offset taken by a message of the old topic. `restart_below(topic)` is the log offset up to which such old
+/// messages may be discarded. If all of the queue's records end at or before it, the queue is emptied and starts again
+/// with this record. Otherwise the record gets no entry.
 pub(super) fn add_to_queue(
     queues: &ConsumeQueues,
     recent: &mut RecentQueues,

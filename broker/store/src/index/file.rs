@@ -2,11 +2,18 @@
 //! header, slots, and entries. Each slot points to a chain of entries, newest first. `Geometry` gives the numbers of
 //! slots and entries.
 //!
-//! Entries are numbered from 1, and 0 in a slot or link means "none". The header's `count` is the number of the next
-//! entry. A `physical` offset is one in the commit log.
+//! A key's hash selects its slot. An entry holds that hash, the record's `physical` (commit log) offset, its store
+//! time, and the number of the `previous` entry of the chain. Entries are numbered from 1, and 0 in a slot or link
+//! means "none". The file has the entries `1..header.next_entry`.
 //!
-//! New entries are appended as they arrive, but slots and header are written only by a flush, after it has synced the
-//! entries. So after a crash every entry that the header counts exists, and the slots are rebuilt from those entries.
+//! A key reaches the disk in three steps:
+//!
+//! 1. `put` adds its entry, and updates slot and header, all in memory. `select` finds the key from now on.
+//! 2. `write_entries` appends the buffered entries to the file.
+//! 3. `flush` syncs the entries, and only then writes slots and header.
+//!
+//! So after a crash every entry that the header counts exists, and `rebuild_slots` computes the slots from those
+//! entries.
 
 use std::io;
 use std::ops::Range;
@@ -43,7 +50,7 @@ struct State {
     unwritten_entries: Vec<u8>,
     /// Whether header or slots differ from the file.
     is_dirty: bool,
-    /// The count of the last header that was written.
+    /// The `next_entry` of the last header that was written.
     flushed_count: u32,
 }
 
@@ -148,8 +155,9 @@ impl IndexFile {
         }
     }
 
-    /// Adds the keys from position `next` on in memory, and advances `next` past each. Returns false if the file is
-    /// full before the last key.
+    /// Adds keys in memory. `keys` are sorted by position: their record's log offset, and their index in that record.
+    /// `next` is the caller's progress: keys before it are skipped, and it advances past each added key. Returns false
+    /// if the file is full before the last key; the same arguments then add the rest to another file.
     pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
         let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
@@ -273,7 +281,7 @@ impl IndexFile {
         Ok(slots_used == state.header.slots_used)
     }
 
-    /// Reads a range of entries below the header's count. The disk is read without the lock, so that adding keys does
+    /// Reads a range of entries below `header.next_entry`. The disk is read without the lock, so that adding keys does
     /// not wait.
     pub(super) fn entries(&self, numbers: Range<u32>) -> Result<Vec<Entry>, StoreError> {
         self.write_entries()?;

@@ -183,7 +183,7 @@ impl Index {
                 let in_file = file.count_trailing_entries_of(next.log_offset)?;
                 next.index_in_record += in_file;
                 // Stop if this file also has entries of an earlier record, since older files then have no keys of the
-                // last record. (A file has `count - 1` entries, because entry 0 is unused.)
+                // last record. (A file has `next_entry - 1` entries, because entry 0 is unused.)
                 if in_file + 1 < file.header().next_entry {
                     break;
                 }

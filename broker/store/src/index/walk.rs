@@ -1,6 +1,10 @@
-//! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it. In the
-//! file, each hash slot points to a *chain* of entries, newest first. A file does not state its numbers of slots and
-//! entries (its *geometry*), so this module can also infer them.
+//! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it.
+//!
+//! The file is a hash table: a header, an array of slots, and an array of entries. Entries are appended in log order
+//! and numbered from 1, so that 0 means "none". A slot holds the number of the newest entry whose key hashes to it, and
+//! each entry that of the `previous` one. These links form the slot's *chain*. `physical` is a commit log offset.
+//!
+//! A file does not state the sizes of its two arrays (its *geometry*), so this module can also infer them.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +28,8 @@ pub(crate) struct NumberedEntry {
 /// Reads a part of a file: path, offset, maximum length.
 pub(crate) type ReadFn<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
-/// Iterates over a file's entries, as many as its header states, and checks their chain links on the way.
+/// Iterates over a file's entries, as many as its header states. On the way it rebuilds the slots in `chain_heads`, and
+/// checks each entry's link against them. An inconsistent link does not stop `next`; `finish` reports it afterwards.
 #[derive(Debug)]
 pub(crate) struct IndexEntries {
     path: PathBuf,
@@ -192,6 +197,7 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
         let slots = u32::try_from(rest / SLOT_LEN).ok()?;
         (slots > 0 && rest.is_multiple_of(SLOT_LEN)).then_some(Geometry { slots, entries })
     };
+    // The geometry is not known yet, so decode the header with one that allows any number of entries.
     let unlimited = Geometry {
         slots: 1,
         entries: u32::MAX,

@@ -4,8 +4,14 @@
 //! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a file in the quarantine folder
 //! `cut/` that the health check reports.
 //!
-//! The *torn tail* is the incomplete end of the log that a crash explains. *Trailing* records are intact records found
-//! after the offset at which recovery ends the log.
+//! Recovery may end the log before data that was once written. There are two cases:
+//!
+//! - A *torn tail*: an incomplete end that the crash explains. Unflushed pages reach the disk in any order, so it can
+//!   include intact records.
+//! - A *lost end*: the log is known to have been longer, and the crash does not explain that.
+//!
+//! In both cases, intact records found after the new end are called *trailing*. `trailing.records_end` is where they
+//! end, or `None` if there are none.
 
 use std::io;
 use std::ops::Range;
@@ -82,6 +88,7 @@ pub(super) fn record_findings(
     let has_replicas = has_replicas(epochs);
     let lost_end = lost_end(scan, scanned, damage);
     let truncates_intact_records = trailing.is_torn_tail && trailing.records_end.is_some();
+    // A lost end that no replica can supply.
     let unrecoverable = lost_end.as_ref().filter(|_| !has_replicas);
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
@@ -103,8 +110,11 @@ pub(super) fn record_findings(
             kind,
         )
     };
-    // Raise the alarm (a `Stranded` copy) if acknowledged records may be gone: the end is lost and no replica has it,
-    // or intact records are truncated that may have been flushed and acknowledged before the crash (`ZerosFrom`).
+    // A copy of the kind `Stranded` is the alarm. It is raised if acknowledged records may be gone:
+    //
+    // - The end is lost, and no replica has it.
+    // - Intact records are truncated under the rule `ZerosFrom`. That rule takes a sector of zeros for the start of a
+    //   torn tail, although the records there may have been flushed and acknowledged.
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {

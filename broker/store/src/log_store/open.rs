@@ -4,6 +4,10 @@
 //!
 //! `derived` stands for the data that is built from the log: the consume queues and the key index. Adding a record to
 //! them is called *dispatching* it.
+//!
+//! Recovery dispatches the whole log, including records that consumers could not read before, because the slaves lacked
+//! them. Afterwards the queues no longer show how far consumers may have read. That offset, the *high watermark*, is
+//! therefore taken before the scan, and a replicated store saves it in `epochs`.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -126,7 +130,8 @@ fn recover(
     if let Some(at) = truncate_at {
         derived.will_cut(at);
     }
-    // Load queues and index, and check whether log files are missing.
+    // Load queues and index, and check whether log files are missing. `lost_start` is the range of the oldest files, if
+    // they are gone although retention has not deleted them.
     derived.load(clean, &checkpoint)?;
     let queues_end = derived.largest_end().get();
     let lost_start = files
@@ -136,6 +141,8 @@ fn recover(
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
     if let Some(lost) = lost_start {
+        // A replicated store recreates these files with zeros, to repair them from a replica later. So list the files
+        // again.
         record_lost_start(disk, config, &epochs, lost)?;
         files = folders.load(shared_disk, size, &mut extended_files)?;
     }
@@ -298,8 +305,11 @@ fn start(
         scanned.queues,
     );
     mark_running(&*disk, config)?;
-    // If the store is replicated, save the high watermark in the file `epochs`. For a slave without a truncation that
-    // is the only change, and it tolerates a full disk. In the other cases the write must succeed.
+    // Only a replicated store has the file `epochs`. Update it in one of two ways:
+    //
+    // - A slave that has not truncated its log saves only the high watermark. On a full disk it starts anyway, and
+    //   writes the value with the next change.
+    // - A master, or a slave after a truncation, has more to save, and does not start if the write fails.
     let epochs_before_start = epochs.content();
     let is_slave_without_truncation =
         |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
@@ -313,7 +323,6 @@ fn start(
             // The truncation is done. The next startup must not repeat it on the messages that are appended from now
             // on.
             content.cut = None;
-            // Record the high watermark.
             content.note_shown(high_watermark, log.max_offset());
             if config.role == StoreRole::Master {
                 // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.

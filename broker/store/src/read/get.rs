@@ -1,6 +1,11 @@
 //! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8),
 //! applying limits and filters, or returns the status that says why there are none. Offsets that the local log no
 //! longer has are read from the archive (tiered storage). A corrupt queue entry is corrected on the way.
+//!
+//! A consume queue is a list of fixed-size *entries*, each with the location of a *record* in the commit log.
+//! `Reader::get_from` checks the offset and reads a batch of entries. `Scan::run` then passes each to `process_entry`,
+//! which filters it and reads its record. Only an entry that does not lead to its record takes the slow path,
+//! `process_suspect_entry`.
 
 use std::cell::RefCell;
 
@@ -384,8 +389,14 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// For an entry that has not led to its record: corrects the entry and adds its message, or skips a record that is
-    /// gone.
+    /// Handles an entry that has not led to its record. The possible causes are tried in this order:
+    ///
+    /// 1. The entry itself is corrupt. `checked_entry` corrects it, which waits for the disk, and it is processed
+    ///    again. This is skipped if the record is known to be absent: the entry is filler, has expired, or points into
+    ///    a known corrupt range.
+    /// 2. The message is now only in the archive. The scan stops, and a pull that starts at this offset reads it from
+    ///    there.
+    /// 3. There is no message, so the entry is skipped.
     #[cold]
     fn process_suspect_entry(
         &mut self,

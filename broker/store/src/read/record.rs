@@ -2,9 +2,13 @@
 //! that a record with the expected offset starts there, because entries of consume queues and of the key index may be
 //! wrong.
 //!
-//! A `Span` is a range of log bytes with its start offset. A *block* is an aligned range of the log that is cached for
-//! later reads. `Reader::damage` lists the known corrupt ranges, which a replicated store repairs with a copy from
-//! another replica.
+//! `record_of_entry` serves readers of a queue, who know the record's length and the records that follow, so it can
+//! read ahead. `record_at` needs only a log offset, and takes the length from the record. A `Span` is a range of log
+//! bytes with its start offset. A *block* is an aligned range of the log that is cached for later reads.
+//!
+//! `Reader::damage` lists the known corrupt ranges. Its `contains` is true for those that readers skip. Its `report`
+//! notes an offset for a later check. In a replicated store `report` also returns an error, so that the reader waits
+//! for a copy from another replica instead of skipping the message.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -153,9 +157,8 @@ impl Reader {
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
-            // Not known to be corrupt. Verify the checksum if the record comes from a file or the store is replicated;
-            // it is cheap compared with a file read or with replication. Only in a replicated store do readers wait for
-            // repairs.
+            // Not known to be corrupt. Verify the checksum where it is cheap compared with the other work: if the
+            // record comes from a file, or if the store is replicated, which is what `readers_wait_for_repair` shows.
             None => !hot || self.damage.readers_wait_for_repair(),
             // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
             // intact bytes.

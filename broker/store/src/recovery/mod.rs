@@ -83,8 +83,18 @@ impl RecoveryProgress {
     }
 }
 
-/// Data that is derived from the log, namely consume queues and index, as seen by recovery. It is loaded and recovered
-/// first. Then the log is scanned, and the derived data is corrected to agree with it.
+/// Data that is derived from the log, namely consume queues and index, as seen by recovery. Recovery corrects it to
+/// agree with the log, in this order:
+///
+/// 1. `load` reads it from disk.
+/// 2. `needed_from` says where it begins to lack records, and `rewind` moves it back to there, or further after a
+///    crash.
+/// 3. The log is scanned. `see` observes each intact record, and `accept` adds those from the rewound offset on, unless
+///    `is_deleted` excludes them.
+/// 4. On a replicated store, `undo_deletions` is called. Then `truncate` removes the entries beyond the log's end.
+/// 5. `next_offsets` gives the queue offsets with which appends continue.
+///
+/// If deletions were undone, or the queues still lack records, the scan is repeated over the whole log.
 pub trait Derived {
     /// Called before [`Derived::load`] if this recovery truncates a slave's log to match its master's.
     fn will_cut(&mut self, _at: PhysicalOffset) {}

@@ -1,6 +1,16 @@
 //! The recovery scan: reads the commit log at startup, finds its end and its corrupt ranges, and passes the records to
 //! the *derived* data (consume queues and index).
 //!
+//! Normally only the last part of the log is read. Three offsets decide which part:
+//!
+//! - `needed_from` is the first record that the derived data says it lacks.
+//! - `start` is where reading begins. It lies further back, so that the newest data is verified in any case.
+//! - `dispatch_from` is the first record whose entries are written again: `needed_from` after a clean stop, and `start`
+//!   after a crash.
+//!
+//! A record between `start` and `dispatch_from` must already have its queue entry. If one does not, the queues cannot
+//! be trusted, and the scan is repeated over the whole log.
+//!
 //! A corrupt range is at first only a `Suspect`. If an intact record follows, the range is a *hole* in the log, and is
 //! listed as "damaged"; otherwise the log ends where the range begins. The log also ends at a *torn tail*: corruption
 //! that can be an unfinished write of the last crash. The *durable* offset is how far the log is known to have been on
@@ -120,7 +130,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Scans the whole log and passes all records to `derived`. `durable` is the durable offset that was found before.
+    /// Scans the whole log and passes all records to `derived`. Used if queues turn out to need a rebuild after `run`.
+    /// `durable` is the durable offset that `run` has reported.
     pub(crate) fn run_all(
         &self,
         durable: i64,

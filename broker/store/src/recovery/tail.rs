@@ -1,9 +1,13 @@
-//! The rule by which recovery distinguishes a *torn tail*, the end of the commit log that a crash has left incomplete,
-//! from a *hole*, which is corruption of data that was stored.
+//! Chooses how recovery treats corruption in the commit log. There are two kinds:
 //!
-//! Unflushed pages reach the disk in any order, so a torn tail can contain intact records. The log is still truncated
-//! where the torn tail begins. Keeping those records would do harm: one may mark a delayed message or a transaction as
-//! delivered, although the record that delivers it was lost. A slave would not notice the gap either.
+//! - A *torn tail* is the end of the log that a crash has left incomplete. The log is truncated where it begins.
+//! - A *hole* is corruption of data that was stored. The records after it are kept.
+//!
+//! An intact record after the corruption does not prove a hole, because unflushed pages reach the disk in any order. So
+//! the rule depends on what the last stop can have lost.
+//!
+//! Intact records inside a torn tail are removed with it. Keeping them would do harm: one may mark a delayed message or
+//! a transaction as delivered, although the record that delivers it was lost. A slave would not notice the gap either.
 
 use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
@@ -17,9 +21,9 @@ pub(crate) enum TornWrites {
     /// Any corruption from this log offset on starts the torn tail, because only some unflushed pages may have reached
     /// the disk.
     AnyFrom(i64),
-    /// From this log offset on, corruption starts the torn tail only if it includes a sector of zeros, the sign of a
-    /// page that was never written. This is stricter than `AnyFrom`, because these records may have been flushed and
-    /// acknowledged. If the truncation removes intact records, a health alarm is raised.
+    /// From this log offset on, corruption starts the torn tail if it includes a sector of zeros, the sign of a page
+    /// that was never written. Unlike `AnyFrom`, this asks for evidence before it truncates, because these records may
+    /// have been flushed and acknowledged. If the truncation removes intact records, a health alarm is raised.
     ZerosFrom(i64),
 }
 
@@ -53,8 +57,8 @@ impl TailRule {
             return Self::UNKNOWN;
         };
         let dispatched = flushed.max(queues_end);
-        // `None`: standalone. `Some(false)`: a replica that may have lost unflushed pages. `Some(true)`: one that has
-        // not.
+        // `None`: the store is standalone. `Some(false)`: it is replicated, may have lost unflushed pages at this or an
+        // earlier stop, and has not caught up since. `Some(true)`: it is replicated, and lacks nothing.
         let is_intact_replica = epochs.map(|epochs| epochs.intact);
         match (run.stop, is_intact_replica) {
             (StopKind::Clean, _) => rule(flushed, TornWrites::LastWrite),

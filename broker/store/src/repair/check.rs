@@ -1,6 +1,15 @@
 //! Finds and repairs corruption in the commit log of an open store. Recovery checks only the last files, and a disk can
 //! lose data at any time. Corrupt ranges (*parts*) are added to the store's `DamageList`. The broker then fetches
-//! intact bytes from another member of its broker set (a master and its slaves), or gives the part up.
+//! intact bytes from another member of its broker set (a master and its slaves) and calls `repair`, or else `give_up`.
+//!
+//! What these do depends on when the part was found:
+//!
+//! - While the store was open (`Waiting`). The consume queues have its entries, so it is repaired in place. If given
+//!   up, it becomes `Skipped`, and is tried again after a restart.
+//! - By recovery (`Unrepaired`). The queues were built without it, so a repair takes effect only when the store is
+//!   reopened. If given up, it becomes `GivenUp`, which is final.
+//! - By recovery at the end of the log, which was truncated (`LostEnd`). If given up, it leaves only a file that the
+//!   health check reports.
 
 use std::ops::Range;
 use std::path::Path;
@@ -134,9 +143,6 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
         log_range.start,
         log_range.end
     );
-    // A part found while the store was open becomes `Skipped`, and is tried again after a restart. A part found by
-    // recovery becomes `GivenUp`, which is final. A lost end of the log leaves only a file that the health check
-    // reports.
     match part.state {
         DamageState::Waiting | DamageState::Skipped => damage.set_state(part, DamageState::Skipped),
         DamageState::Unrepaired | DamageState::GivenUp => {

@@ -292,6 +292,8 @@ impl StoreReader {
         self.layout.log.first().map_or(0, |file| file.base)
     }
 
+    /// Reads the whole log with the scan that a broker's recovery uses, so that both agree on what is corrupt and where
+    /// the log ends. Each record goes to `verifier`.
     fn scan(
         &self,
         verifier: &mut Verifier<'_>,
@@ -340,11 +342,19 @@ pub fn verify_with_observer(
     reader.check(progress, observe)
 }
 
-/// The recovery scan passes each record to a `Derived`, which normally writes the consume queues and the index. This
-/// implementation writes nothing. With `visit` set, it only passes the records on; otherwise it compares queues and
-/// index with each record.
+/// Receives the records of the recovery scan. In a real recovery, the `Derived` implementation rebuilds the consume
+/// queues and the index from them. This one writes nothing.
+///
+/// The scan calls `see` for each intact record, and then `accept`, unless the record's topic was deleted. There are two
+/// modes:
+///
+/// - For `for_each_record`, `visit` is set. `see` passes each record to it, and nothing is compared.
+/// - For `verify`, `visit` is `None`. `accept` compares queues and index with the record, and `see` does so for the
+///   records of deleted topics.
 struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
+    /// The callback of `verify_with_observer`. Unlike `visit`, it also gets corrupt records that were once written
+    /// completely, and it cannot stop the scan.
     observe: Option<&'a mut RecordObserver<'a>>,
     deletions: Deletions,
     delay_levels: &'a DelayLevels,
@@ -369,6 +379,7 @@ impl Derived for Verifier<'_> {
     }
 
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
+        // Claim that the queues lack everything, so that the scan passes on the whole log.
         log_min
     }
 

@@ -1,12 +1,24 @@
-//! How the recovery scan handles corruption in the commit log: whether the log ends there, where the scan resumes, and
-//! what lies after the log's end.
+//! How the recovery scan at startup handles corruption in the commit log. Corruption is either a *hole*, which intact
+//! records follow, or the end of the log, where the log is truncated. The scan (`Pass`) cannot tell at once which it
+//! is. When it fails to read a record, it takes these steps:
 //!
-//! - A *torn tail* is corruption at the end of the log, caused by writes that the last crash interrupted.
-//! - A *hole* is corruption that is followed by intact records.
+//! 1. If the record's header is corrupt, `end_despite_damaged_head` tries to find the record's end anyway.
+//! 2. `starts_torn_tail` checks for a *torn tail*: writes that the last crash interrupted. If so, the log ends.
+//! 3. Otherwise the scan looks for the next record: with `skip_corrupt_record` if it knows the corrupt record's end,
+//!    and else with `resync`. If there is none, the log ends. If there is one, the skipped range is added to
+//!    `suspects`.
+//! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
+//!    first suspect.
+//!
+//! After the scan, `has_data_after` and `end_of_complete_records` find out what the truncation will discard.
+//!
+//! Other terms:
+//!
 //! - An *end mark* (`MAGIC_BLANK`) pads the unused rest of a log file.
 //! - `SEAL` is the checksum property at the end of a record.
 //! - `durable` is the offset up to which the log is known to have been on disk.
 //! - `derived` is the data built from the log: the consume queues and the key index.
+//! - A *stale* record is intact, but left over from before an earlier truncation.
 
 use std::ops::Range;
 
@@ -39,7 +51,7 @@ pub(super) struct Suspect {
 }
 
 impl Suspect {
-    /// Whether the suspect is a record whose last byte was written.
+    /// Whether the suspect is a record whose last byte was written. Unwritten parts of a log file read as zeros.
     fn is_complete(&self) -> bool {
         self.bytes.last().is_some_and(|byte| *byte != 0)
     }
@@ -77,11 +89,17 @@ impl Pass<'_, '_> {
     pub(super) fn starts_torn_tail(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let at = suspect.range.from.get();
         let is_torn = match self.scan.tail.torn {
+            // The crash can have torn only the last write, so an intact record after this range would show it to be a
+            // hole. Let the scan look for one.
             TornWrites::LastWrite => false,
+            // From `start` on, only some of the pages may have reached the disk, so the crash explains any corruption.
             TornWrites::AnyFrom(start) => at >= start,
+            // These records may have been flushed and acknowledged, so require evidence of a page that was never
+            // written.
             TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(suspect)?,
         };
-        // If other corruption comes directly before, the log ends there instead, and not at a torn tail.
+        // Earlier suspects have no intact record after them. If there are any, the log ends at the first of them, and
+        // the crash does not explain that end.
         self.found_torn_tail = is_torn && self.suspects.is_empty();
         Ok(is_torn)
     }
@@ -123,7 +141,8 @@ impl Pass<'_, '_> {
             self.derived.see_damaged(&record);
         }
         let Range { start, end } = suspect.range.log_range();
-        // If the record's length fields do not add up, its size may be wrong and still point to another record.
+        // If the record's length fields do not add up (`bytes` is empty), its size may be wrong and yet lead to a later
+        // record, past intact ones. In the durable part of the log, search for the next record instead.
         let is_size_doubtful = suspect.bytes.is_empty() && start < self.durable;
         if is_size_doubtful || !self.is_plausible_record_start(end, start)? {
             return self.resync(suspect);
@@ -173,7 +192,6 @@ impl Pass<'_, '_> {
         if at >= self.durable {
             return Ok(false);
         }
-        // Ignore stale records, which an earlier truncation has left behind.
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
         let known_record_starts = |range| self.derived.record_starts(range);
@@ -247,7 +265,8 @@ impl Pass<'_, '_> {
 }
 
 /// Called when an intact record was found: the suspects before it are holes in the middle of the log. Moves them to
-/// `damaged`, and keeps their queue offsets in use.
+/// `damaged`, and keeps their queue offsets in use. `dispatch` says whether the scan is rebuilding the consume queues
+/// for this part of the log.
 pub(super) fn confirm_holes(
     suspects: &mut Vec<Suspect>,
     damaged: &mut Vec<DamagedRange>,
