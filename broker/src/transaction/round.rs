@@ -5,8 +5,11 @@
 //! discarded.
 //!
 //! A *round* scans the half messages in order, up to the first that is too young to check. It skips those that have
-//! ended. Each other message is discarded, or copied to the end of the queue, where a later round finds it again. The
-//! scan positions are stored as offsets of the group `CID_RMQ_SYS_TRANS`.
+//! ended. The scan only moves forward, so each other message is either discarded, or *requeued*: copied to the end of
+//! the queue, where a later round finds it again. The copy also carries the number of checks so far.
+//!
+//! `begin_round` reads the op messages. `scan_next_batch` and `ask_producers` then alternate. Last, `finish` stores the
+//! positions in both queues as offsets of the group `CID_RMQ_SYS_TRANS`.
 //!
 //! Differences from 4.9.8:
 //!
@@ -68,6 +71,7 @@ struct Round {
     next_op: i64,
     /// The next offset to read in the half queue.
     next_half: i64,
+    /// The flush and replication that a copy needs before its producer is asked.
     durability: Durability,
     /// Half messages whose producers are still to be asked, with the properties and the position of their copies.
     pending_checks: Vec<(MessageView, PropertiesBuf, AppendResult)>,
@@ -383,8 +387,9 @@ impl Round {
         let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
-        // Record the transaction's start in the copy if it differs from the born time. Overwrite an existing value too:
-        // a producer may have forwarded the property with a message that it had consumed.
+        // A transaction starts at the born time, or at the first store time if the producer's clock is ahead. The copy
+        // gets a new store time, so in that case record the start as a property. Overwrite an existing value too: a
+        // producer may have forwarded the property with a message that it had consumed.
         if started_ms != message.born_timestamp()
             || original.get(half::STARTED_MS_PROPERTY).is_some()
         {
