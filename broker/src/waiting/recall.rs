@@ -5,6 +5,9 @@
 //! deleted. A timer is *finished* once it is delivered, moved or recalled. The journal (the broker's metadata log)
 //! records that a timer is finished, but not why. A recall finds all copies through the key index, and marks them as
 //! finished.
+//!
+//! So a finished copy may or may not have been delivered. The only way to tell is to search the destination topic for
+//! the delivered message, whose `Origin` is the copy's offset in the timer queue.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,8 +45,9 @@ fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Waiting {
-    /// Recalls the message that the request's handle names. Returns the change whose durability to await, and the
-    /// message's id.
+    /// Recalls the message that the request's handle names by topic, id and due time. Returns the change whose
+    /// durability to await, and the message's id. Repeating a recall before the due time is no error: it finds nothing
+    /// left to finish.
     pub(crate) fn recall(
         &self,
         header: &RecallMessageRequest<'_>,
@@ -75,9 +79,14 @@ impl Waiting {
                 .collect()
         };
         let mut previous_states = finished_states(&self.find_copies(&handle)?);
-        // Check that no copy has been delivered. That search reads the disk, so it runs without the journal's lock
-        // (`writer`). Then take the lock. If a copy has appeared or finished meanwhile, it may have been delivered, so
-        // search again.
+        // The recall must fail if any copy has been delivered. That search reads the disk, so it runs without the
+        // journal's lock (`writer`), and a delivery can race with it. Each pass therefore:
+        //
+        // 1. searches the destination topic for a delivery;
+        // 2. takes the lock;
+        // 3. compares the copies' states with those from before the search. If a copy has appeared or finished, the
+        //    search may have missed its delivery, and is repeated. Otherwise the lock is kept until the copies are
+        //    marked as finished.
         let (mut writer, unfinished_offsets) = loop {
             if self.clock.now_ms() > handle.due_ms {
                 return Err(recall_refusal(

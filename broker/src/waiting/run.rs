@@ -17,9 +17,11 @@ use super::{Waiting, Work};
 const BACKOFF_MS: i64 = 100;
 /// Maximum sleep, so that the thread notices a clock change, or that the log cleaner wants to delete a file.
 const MAX_SLEEP_MS: i64 = 1_000;
-/// How long a backlog of due timers has priority over the delay levels. A delayed message that is copied out of an old
-/// log file becomes a timer, and should still be delivered before the rest of its level. After this period both kinds
-/// alternate, so that a burst of timers does not hold up consumer retries, which use the levels.
+/// How long a backlog of due timers has priority over the delay levels.
+///
+/// The messages of one level should be delivered in order. But when its oldest messages are copied out of an old log
+/// file, they become timers, so timers have to go first. The priority is limited because consumer retries use the
+/// levels, and a burst of timers must not hold them up. After this period both kinds alternate.
 const TIMER_PRIORITY_PERIOD: Duration = Duration::from_secs(1);
 
 impl Waiting {
@@ -30,6 +32,8 @@ impl Waiting {
             // A new timer wakes this thread only if it is due before `wakes_at`. The next wake time is unknown during a
             // round, so use the maximum: then no timer that is stored meanwhile is missed.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
+            // `arrivals` counts the requests to wake this thread. Reading it before the round makes a request during
+            // the round end the following sleep at once.
             let seen_arrivals = self.delay.arrivals();
             let started_ms = self.clock.now_ms();
             let next_ms = self.deliver_round(started_ms, &mut timers_busy_since);

@@ -2,9 +2,13 @@
 //! of `TIMERS_PER_BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
 //! queue when that one is due. So ten million timers take a few megabytes, however their times are spread.
 //!
-//! A timer is *finished* once it has been delivered, recalled, or copied to the end of the log; `FinishedTimers`
-//! records which are. Until then it is *waiting*. A waiting timer is *taken* when this schedule has handed it out for
-//! delivery.
+//! A timer is *finished* once it has been delivered, recalled, or copied to the end of the log to free an old log file;
+//! `FinishedTimers` records which are. Until then it is *waiting*. Each round of delivery goes like this:
+//!
+//! 1. `load_new` adds the timers that have arrived.
+//! 2. `take_due` reads the block of the earliest timer, hands out what is due, and keeps the earliest of the rest. It
+//!    repeats that while timers are due. Those handed out are *taken*: out of the schedule, but not finished yet.
+//! 3. The caller delivers them. If that fails, it puts them back with `add`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -175,7 +179,8 @@ impl Schedule {
         Ok(due)
     }
 
-    /// Drops all timers up to and including `last`, which is `(due_ms, offset)`.
+    /// Drops all timers up to and including `last`, which is `(due_ms, offset)`. A paged listing of timers calls this
+    /// on its own copy of the schedule, to continue after the previous page.
     pub(super) fn skip_to(
         &mut self,
         last: (i64, i64),

@@ -74,15 +74,18 @@ impl Waiting {
             // Put the timers back for the next attempt, one by one since `add` takes timers of a single block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
-        // Next, move the timers that keep the oldest log file from being deleted, if that frees enough.
+        // Next, move the timers that keep the oldest log file from being deleted. In a log that consists mostly of
+        // waiting timers (their size is `schedule.bytes()`), that would only copy them round and round. So there are
+        // two conditions:
+        //
+        // 1. Timers make up less than 7/8 of the log. This is waived if the delivery has failed: the disk may be full,
+        //    and then only deleting the oldest file helps.
+        // 2. This broker itself wants to delete the file. If only a slave does, the move just adds to this disk, so
+        //    timers must make up at most half of the log from the first of them on.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
-        // Also move them, however little that frees, if the delivery has failed: the disk may be full, and then only
-        // deleting the oldest file helps.
         if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
             let mut to_move = self.oldest_timers(&queue)?;
-            // Always move if this broker wants to delete the file. If only a slave does, the move just adds to this
-            // disk, so require that the timers make up at most half of the log from the first of them on.
             let is_worth_moving = |first: &&Timer| {
                 self.log.local_deletion_offset().is_some()
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
