@@ -25,7 +25,8 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(crate) struct NameServers {
     state: RwLock<State>,
-    /// The brokers' fingerprints (identifiers), as the name servers report them.
+    /// The identifier that the name servers list for each broker address. On connecting, the client compares it with
+    /// the broker's own, to detect an address that leads to another cluster's broker.
     pub(crate) fingerprints: Fingerprints,
 }
 
@@ -76,7 +77,8 @@ impl NameServers {
         self.state.read().behind_gateway.clone()
     }
 
-    /// Records the broker fingerprints (identifiers) in an answer, and whether it came from a gateway.
+    /// Records the broker fingerprints in an answer, and whether it came from a gateway. A gateway adds
+    /// `GATEWAY_FIELD`, which tells the client to reach every server through it, and lists the name servers behind it.
     pub(crate) fn record_answer(&self, answer: &Command) {
         self.fingerprints.record(answer);
         self.state.write().behind_gateway = answer.ext.get(GATEWAY_FIELD).map(parse);
@@ -146,8 +148,9 @@ impl NameServers {
     }
 }
 
-/// Adds the fields that request cluster-internal addresses and broker fingerprints. Servers without these extensions
-/// ignore them.
+/// Adds two fields to a lookup. One says that this client understands gateways, so a gateway leaves the
+/// cluster-internal addresses in the answer. The other asks for the brokers' fingerprints. Servers without these
+/// extensions ignore them.
 pub(crate) fn with_lookup_fields(request: Command) -> Command {
     request
         .with_ext(KNOWS_GATEWAYS_FIELD, "true")

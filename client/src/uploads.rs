@@ -1,5 +1,9 @@
-//! Uploads consumers' WebAssembly filters to the filter servers, which run them beside the brokers. The uploads are
-//! repeated with each heartbeat.
+//! Uploads consumers' WebAssembly filters to the filter servers, which run them beside the brokers. A filter server
+//! stores nothing on disk, so uploads happen on three occasions:
+//!
+//! - `upload_to_all`: a consumer subscribes with a filter.
+//! - `start_uploads`: with each heartbeat, for all filters in use.
+//! - `upload_to`: a filter server has refused a pull because it lacks the filter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,9 +61,11 @@ impl Core {
             .map(drop)
     }
 
-    /// Starts to upload all current filters to each filter server. `self.uploads` runs one such round at a time for
-    /// each server, and a round reads the filters only when it starts. So an outdated filter cannot overwrite a newer
-    /// one.
+    /// Starts one *round* for each filter server, which uploads all current filters that the server needs.
+    ///
+    /// A consumer may change its filter while a slow server is still busy with an earlier round, and the outdated
+    /// filter must not overwrite the new one. So `self.uploads` runs one round at a time for each server, and a round
+    /// reads the filters only when it starts.
     pub(crate) fn start_uploads(&self) -> Vec<PendingRequest> {
         self.uploads.forget_idle_servers();
         let filters = self.filters_in_use();
