@@ -1,6 +1,17 @@
 //! Distinguishes a hung server from one that has no messages, since both leave a consumer's long poll unanswered. A
 //! server that sends nothing gets a small probe request each second. If the probe fails too, the server counts as
 //! unresponsive, and its long polls move to another server if possible.
+//!
+//! Two kinds of loops work together:
+//!
+//! * Each server has one *probe task* (`keep_probing`), which publishes whether the server is unresponsive.
+//! * Each waiting long poll has a *watcher* (`watch`), which follows those results. It gives the poll up if another
+//!   server can take over, and otherwise reports the error to the poll's `HealthIndicator`, from which the application
+//!   learns of problems.
+//!
+//! The watcher also reports good health. On an idle topic, the server answers a poll only when its hold time is over,
+//! and until then the indicator would keep showing an old problem. So the watcher sends a probe of its own. If that is
+//! answered and the poll has not been refused, the server must be holding the poll.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,7 +44,8 @@ pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
-    /// How long the server may hold the request.
+    /// How long the server may hold the request. With zero, a successful probe is not taken as proof that the server
+    /// has accepted the request.
     pub(super) hold: Duration,
     /// Reports the health of the polled queue or broker to the consumer's status.
     pub(super) indicator: &'a HealthIndicator,
@@ -92,17 +104,16 @@ impl LivenessMonitor {
     /// Mirrors the server's probe results in the poll's indicator, until the poll can fail over.
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
-        // Whether a successful probe may mark the poll as healthy. A held poll can stay unanswered for long, so a probe
-        // is the only evidence. A poll without a hold time is answered at once, so wait for that answer: it may be a
-        // refusal that arrives after the probe's answer.
+        // A poll without a hold time is answered at once, so that answer should decide its health, not a probe: it may
+        // be a refusal that arrives after the probe's answer.
         let mut probe_may_mark_healthy = !poll.hold.is_zero();
         loop {
             let error = probe_error.borrow_and_update().clone();
             match error {
                 Some(_) if has_alternative() => return,
                 Some(error) => {
-                    // If the indicator was healthy until the server hung, a successful probe is enough to clear the
-                    // problem.
+                    // If the indicator was healthy until the server hung, the hang is its only problem. A successful
+                    // probe may then clear it, even for a poll without a hold time.
                     probe_may_mark_healthy |= poll.indicator.is_healthy();
                     poll.indicator.report_failure(&error);
                     self.core.refresh_route_after_error(poll.topic).await;

@@ -3,7 +3,15 @@
 //!
 //! A queue is *assigned* when a rebalance or the application selects it, and *acquired* (owned) once it is locked and
 //! its start offset is known. When *revoked*, it *drains* (messages in progress finish) and is *handed over* (committed
-//! and unlocked).
+//! and unlocked). `runner.stages` counts the queues that have yet to finish acquiring, draining and handing over, so
+//! that the consumer can wait until all are past a stage.
+//!
+//! A consumer calls the methods in this order:
+//!
+//! 1. To start: `open`, `record_start_offsets`, and after its first heartbeat `commit_start_offsets` and `start`.
+//! 2. While it runs: `set_topic` after each rebalance, or `replace_all` if the application chooses the queues. Without
+//!    a handler, the application polls messages through `take`.
+//! 3. To stop: `wait_until_drained`, and after it has left the group `wait_until_handed_over`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -2,9 +2,15 @@
 //! (waits for the messages in progress), commits, and unlocks it. The next owner reads the offset only after it has the
 //! lock, so it does not get consumed messages again.
 //!
-//! A `QueueSlot` stands for the queue's assignment to this consumer; a rebalance or a stop ends the task by revoking
-//! it. A `Lease` tracks the state of the lock. An `AssignedQueue` is the state of consuming the queue from one start
-//! offset.
+//! A `QueueSlot` stands for the queue's assignment to this consumer. A `Lease` tracks the state of the lock. An
+//! `AssignedQueue` is the state of consuming the queue from one start offset; a seek replaces it within the same slot.
+//!
+//! `run_queue` is the task. It calls `acquire`, and then `consume_and_commit`, which calls `consume` for each
+//! `AssignedQueue`. Three cancellation tokens end the work step by step:
+//!
+//! 1. `slot.revoked`: a rebalance or a stop takes the queue away. This also cancels the next token.
+//! 2. `queue.draining`: fetching ends, and messages in progress get the *drain time* to finish. A seek begins here.
+//! 3. `queue.cancelled`: handlers that still run are cancelled. A lost lock skips the drain, and leads straight here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,10 +59,11 @@ pub(super) struct QueueRunner {
 /// One tracker for each stage of a queue's lifecycle. It counts the queues that have not completed the stage, so that
 /// the consumer can wait for all of them.
 pub(super) struct StageTrackers {
-    /// The first attempt to acquire the queue.
+    /// The first attempt to acquire the queue. The consumer's start waits briefly for this.
     pub(super) acquiring: TaskTracker,
+    /// A stop waits for this before the consumer leaves its group.
     pub(super) draining: TaskTracker,
-    /// The final commit and the unlock.
+    /// The final commit and the unlock. A stop waits for this last.
     pub(super) handing_over: TaskTracker,
 }
 
@@ -148,9 +155,12 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// Waits for the queue's lock. An ordered consumer waits indefinitely. A concurrent one proceeds without the lock
-    /// if the broker grants no locks (as on a slave), or if the drain time has passed and the broker does not say
-    /// whether the holder is alive.
+    /// Waits for the queue's lock. An ordered consumer must not overlap with another owner, so it waits indefinitely.
+    /// For a concurrent consumer the lock only avoids duplicates, so it proceeds without the lock in two cases:
+    ///
+    /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME`, the usual time for passing a lock on, is
+    ///   over.
+    /// - The broker does not say whether the holder is alive, and the holder has had time to drain and hand over.
     async fn wait_for_lock(&self, slot: &QueueSlot, mut lease: Lease, tokens: &mut StageTokens) {
         let Membership { core, settings, .. } = &*self.membership;
         let started = Instant::now();
@@ -224,6 +234,8 @@ impl QueueRunner {
             tokens.acquiring = None;
             self.changed.notify_one();
             let end = self.consume(slot, &queue).await;
+            // `close` freezes the offset to commit, and tells whether a seek has caused the drain. If not, the loop
+            // ends.
             let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
@@ -342,8 +354,8 @@ impl QueueRunner {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
-        // Without an explicit drain time, a rebalance lets handlers run up to their own timeout. A stop cuts that
-        // short.
+        // The limit is normally the drain time. But if a rebalance has revoked the queue and the application has set no
+        // drain time, handlers first get their whole timeout. That extra wait ends as soon as the consumer stops.
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {
@@ -354,8 +366,9 @@ impl QueueRunner {
         sleep(settings.drain()).await;
     }
 
-    /// Waits until the application has finished the messages that it holds. A seek or a stop does not wait for polled
-    /// messages, because the task that holds them is usually the one that called `seek` or `stop`.
+    /// Waits for the queue's tasks, which include its handlers. If the application polls instead, a rebalance also
+    /// waits until it has finished the messages that it holds. A seek or a stop does not, because the task that holds
+    /// them is usually the one that called `seek` or `stop`.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
         let finished = async {

@@ -1,7 +1,15 @@
-//! Implements `PullConsumer::poll`. The application may clone the consumer; each clone has a `Poller`, and all share
-//! one `PollState`. A polled batch stays *unfinished* until it is marked as consumed, which lets its offsets be
-//! committed. Batches are tracked for each clone, so that a clone commits only its own messages and those of a dropped
-//! clone can be redelivered.
+//! Implements `PullConsumer::poll`. A polled batch stays *unfinished* until it is marked as consumed, which lets its
+//! offsets be committed. `commit` does that, and with automatic commit so do the next `poll` and `shutdown`.
+//!
+//! The application may clone the consumer; each clone has a `Poller`, and all share one `PollState`. Batches are
+//! tracked for each clone, so that one worker's poll does not finish the messages that another is still processing.
+//!
+//! A clone that is dropped with unfinished batches can mean two things:
+//!
+//! * Its worker has failed or was cancelled. The batches must be redelivered.
+//! * The program makes a temporary clone for each call, as in `consumer.clone().poll(..)`, and is about to process the
+//!   messages. Redelivering would give it the same messages forever. So the batches are kept as *orphans*, and the next
+//!   new clone that polls *adopts* them, as if it had polled them itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +25,16 @@ use crate::error::{Error, Result};
 pub(in crate::consumer) struct PollState {
     pub(in crate::consumer) assignment: Arc<Assignment>,
     next_id: AtomicU64,
-    /// By poller id: the batches that were polled and are not marked as consumed yet.
+    /// By poller id: the batches that were polled and are not marked as consumed yet. A clone has an entry, possibly
+    /// empty, from its first poll until it is dropped.
     unfinished: Mutex<BTreeMap<u64, Vec<Batch>>>,
     orphaned: Mutex<Option<OrphanedBatches>>,
 }
 
-/// The unfinished batches of a dropped clone, kept for a later clone to adopt.
-///
-/// Some programs clone the consumer for each call, as in `consumer.clone().poll(..)`. Redelivering at each drop would
-/// give them the same messages forever. The pattern is recognised by the dropped clone being the only poller while the
-/// application still holds its messages.
+/// The unfinished batches of a dropped clone that seems to have been a temporary one.
 struct OrphanedBatches {
     batches: Vec<Batch>,
-    /// Pollers with this id or a higher one were created after the drop.
+    /// Pollers with this id or a higher one were created after the drop, and so may be the next temporary clone.
     first_new_id: u64,
 }
 
@@ -127,8 +132,9 @@ impl Poller {
         batches.into_iter().flatten().for_each(finish);
     }
 
-    /// As [`Self::finish_own`]. A clone that has never polled acts for the others, for example to commit or shut down:
-    /// it finishes their messages, provided that there are at most `max_others` pollers.
+    /// Marks this poller's messages as consumed. A clone that has never polled is taken for a control handle, and
+    /// finishes the messages of all others instead, provided that at most `max_others` live clones have polled.
+    /// `commit` sets no limit, and `shutdown` passes 1.
     pub(in crate::consumer) fn finish_own_or_others(&self, max_others: usize) {
         self.finish_own();
         let mut unfinished = self.polls.unfinished.lock();
@@ -165,8 +171,9 @@ impl Drop for Poller {
         if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
-        // Keep the batches for adoption if this was the only poller, and the application still holds clones of the last
-        // messages.
+        // Nothing says directly why a clone is dropped, so it counts as temporary only if all signs agree: no other
+        // live clone has polled (unlike in a pool of workers), there is no panic, and the application still holds all
+        // messages of the last poll (they have outlived the clone).
         if unfinished.is_empty()
             && !std::thread::panicking()
             && last.messages.iter().all(Delivery::has_clone)

@@ -1,8 +1,13 @@
 //! `AssignedQueue`: the state of a queue while this consumer owns it, chiefly the buffer of messages between pull and
 //! commit.
 //!
+//! Pulled messages enter the buffer with `put`, and go to the application with `take`. They stay in the buffer until
+//! `finish` marks them as consumed, or are offered again after `put_back`. The offset to commit (`committable`) never
+//! passes an unfinished message.
+//!
 //! Before a queue is given up, it is *drained*: nothing more is pulled or handed to the application, and the messages
-//! in progress may finish. A seek also drains the queue, and then replaces the whole `AssignedQueue`.
+//! in progress may finish. The task that runs the queue then calls `close`. A seek takes the same path: `request_seek`
+//! starts the drain, `close` returns the requested offset, and the task creates a new `AssignedQueue` there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

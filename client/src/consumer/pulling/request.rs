@@ -1,5 +1,10 @@
-//! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8). If the subscription has a WebAssembly filter, the pull
-//! goes to a filter server, which runs the filter beside the broker. Otherwise it goes to the master or a slave.
+//! Sends one pull request (`PullAPIWrapper` of RocketMQ 4.9.8). If the subscription has a WebAssembly filter (in
+//! RocketMQ's terms, a class filter), the pull goes to a filter server, which runs the filter beside the broker.
+//! Otherwise it goes to the master or a slave.
+//!
+//! A pull is a long poll: the server may hold it unanswered for the *hold time*, so silence does not show that the
+//! server hangs. The consumer's `liveness` monitor finds that out by sending a silent server small *probe* requests. If
+//! a probe fails and the route has an alternative server, the pull ends with `TryAgain`, and the next one goes there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,9 +91,12 @@ impl Pull<'_> {
                 .is_some_and(|current| current.addr != broker.addr)
         };
         let pulled = if self.has_uploaded_filter() {
-            // The broker may hang while its filter server still answers, so watch the broker too, and give up the pull
-            // if another broker can take over. With a nonzero hold time, the watcher would take a successful probe of
-            // the broker as proof that the pull was accepted, although the pull went to the filter server.
+            // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
+            // So monitor the broker too. `broker_watch` only tells the monitor what to watch; no second pull is sent.
+            //
+            // If a poll has a hold time, the monitor reports the queue as healthy once a probe succeeds, since the
+            // poll's own answer may take long. But a live broker does not show that the filter server has accepted this
+            // pull. A hold time of zero turns that shortcut off.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)

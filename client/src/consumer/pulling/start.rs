@@ -2,7 +2,11 @@
 //!
 //! A consumer normally starts at the group's stored offset. Without one it uses the queue's *fallback*, which follows
 //! from `StartFrom`. A rebalance may assign a queue long after the subscription, and starting at the queue's end then
-//! would skip the messages sent in between. So fallbacks are recorded at subscription time.
+//! would skip the messages sent in between. So there are three steps:
+//!
+//! 1. At subscription, `record_fallbacks_once` records each queue's fallback, such as its current end.
+//! 2. Once the group is registered, `commit_end_offsets` stores those ends, so that other members start there too.
+//! 3. When a queue is assigned, `resolve` chooses between the stored offset and the fallback.
 //!
 //! A stored offset of 0 is ambiguous: a broker also answers 0 for a recently created queue in which the group has
 //! committed nothing.
@@ -130,6 +134,7 @@ impl StartOffsets {
             .extend(queues.iter().cloned().zip(fallbacks));
     }
 
+    /// Whether the group has really committed an offset. `store.read` cannot tell, because of the ambiguous 0.
     async fn has_offset(&self, queue: &MessageQueue) -> Result<bool> {
         match &self.store {
             OffsetStore::Broker { core, group } => {
@@ -236,7 +241,8 @@ impl StartOffsets {
     }
 }
 
-/// Whether the queue's broker was added after the group began to consume the topic: the group has offsets at another
+/// A group may lack an offset in a queue because the group is new, or because the queue's broker was added later. In
+/// the second case it must not skip the queue's messages. Returns true for that case: the group has offsets at another
 /// broker, and this queue's messages begin after the last one consumed there. The offsets alone prove nothing, since
 /// another member of a new group may have just stored them.
 async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue) -> bool {

@@ -1,7 +1,16 @@
-//! Fetches messages for a consumer in receive mode (RocketMQ's POP). A *source* is one topic at one broker. `receive`
-//! starts a long poll at every source, and returns with the first messages that arrive. Later answers are buffered
-//! briefly. If no call takes their messages, these are given back to the brokers, because their invisible time
-//! (visibility timeout) is running.
+//! Fetches messages for a consumer in receive mode (RocketMQ's POP). A *source* is one topic at one broker, and has at
+//! most one request in flight.
+//!
+//! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
+//! running, and may bring messages for which no call is waiting. The broker hides those from the whole group for their
+//! invisible time (visibility timeout). So they are buffered only briefly for the next call, and then *given back*:
+//! made visible again at the broker.
+//!
+//! The consumer uses its `Inbox` in this order:
+//!
+//! 1. At its start, it spawns `follow_routes`, which creates the sources, and calls `wait_for_start_offsets`.
+//! 2. While it runs, it calls `receive`. Each request to a source runs as a `fetch` task.
+//! 3. At its stop, it calls `wait_until_drained`, leaves the group, and calls `wait_until_handed_over`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,8 +44,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A message is buffered for its invisible time divided by this number, and at most for `MAX_BUFFER_TIME`.
 const BUFFER_TIME_DIVISOR: u32 = 20;
 const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
-/// A source whose messages were given back is polled up to this long before the others. Otherwise a faster source would
-/// starve it.
+/// A source that always answers after another one could have its messages given back every time, and starve. So after
+/// its messages were given back, a later `receive` polls it first, and waits up to this long before polling the others.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
@@ -62,6 +71,7 @@ struct State {
 struct SourceEntry {
     source: Arc<MessageSource>,
     activity: Activity,
+    /// When messages were last requested from this source.
     last_fetch: Option<Instant>,
     /// A non-transient error, to be returned by the next `receive`.
     error: Option<Error>,
@@ -70,7 +80,10 @@ struct SourceEntry {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Activity {
     Idle,
-    Fetching { until: Instant },
+    /// A request is in flight, which the broker may hold until this time.
+    Fetching {
+        until: Instant,
+    },
     BackingOff,
 }
 
@@ -109,8 +122,11 @@ impl Inbox {
         self.settler.held.load(Ordering::Relaxed)
     }
 
-    /// Waits, for up to `ANSWER_TIMEOUT`, until the brokers have stored the group's start offsets in the subscribed
-    /// topics. If a broker has not answered by then, a new group reads that broker's queues from the beginning.
+    /// Waits, for up to `ANSWER_TIMEOUT`, until every source has been tried once. That first request makes the broker
+    /// store a new group's start offsets.
+    ///
+    /// The application may begin to send when this returns, and a queue end that is looked up later would skip those
+    /// messages. So if a broker has not answered in time, a new group reads its queues from the beginning.
     pub(in crate::consumer) async fn wait_for_start_offsets(&self) {
         let all_tried = self.membership().health.wait_until_all_tried();
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
@@ -249,7 +265,9 @@ impl Inbox {
                 {
                     self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
-                // Past the deadline, wait only for answers that are due now. `None` ends the call.
+                // Past the deadline, the answers to polls that have just ended may still be on their way, as they are
+                // with a `wait` of zero. Wait for those, but not for polls that a broker may hold longer. `None` ends
+                // the call.
                 if now < deadline {
                     Some(deadline)
                 } else {

@@ -1,6 +1,10 @@
 //! `MessageSource`: one topic at one broker, for a consumer in receive mode (RocketMQ's POP). It sends `POP_MESSAGE`
 //! requests and decodes the answers. The broker hides each returned message until it is acknowledged or its invisible
 //! time expires. A `Receipt` identifies one such delivery, and `Taken` is a message with its receipt.
+//!
+//! With `StartFrom::End`, a new group skips old messages, but must get all that are sent after the consumer has
+//! started. So the first `fetch` looks up the queues' end offsets and passes them to the broker. If that lookup fails
+//! or comes too late, a new group reads from the beginning instead, since later ends could lie past such messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,8 +59,8 @@ pub(super) struct MessageSource {
     /// Acknowledges, retries and gives back messages. Also holds the consumer's shared state.
     settler: Arc<Settler>,
     receiving: ReceiveSettings,
-    /// Whether a new group starts at the queues' ends. True only until the first request: ends that were looked up
-    /// later would lie past messages sent since the consumer started.
+    /// Whether a new group may still start at the queues' ends. Cleared by the first lookup of the ends, or by
+    /// `cancel_start_at_end`.
     begins_at_end: AtomicBool,
     /// The attempt id of a request that got no answer. The next request reuses the id, and so gets the messages of the
     /// lost answer.
@@ -193,7 +197,8 @@ impl MessageSource {
             hold: poll_time,
             indicator: &self.health,
         };
-        // If the broker hangs, abandon the poll once the consumer stops or there is a new master. `call` then returns
+        // A long poll is silent both when there are no messages and when the broker hangs, so `liveness` probes the
+        // broker meanwhile. If the broker is unresponsive and `may_give_up` holds, `call` abandons the poll and returns
         // `None`.
         let may_give_up = || {
             stopping.is_cancelled()
@@ -257,6 +262,7 @@ impl MessageSource {
             let receipt = Receipt {
                 queue: queue.clone(),
                 pop_time: header.pop_time,
+                // A check value that the broker wants back with the acknowledgement.
                 checksum: header.revive_qid,
                 offset: record.queue_offset(),
             };

@@ -1,6 +1,11 @@
 //! Reports stalled queues in the health status of a consumer in receive mode (RocketMQ's POP), where the application
 //! acknowledges each message separately. A queue is stalled if the application leaves a message unacknowledged for too
 //! long, or if a message keeps failing while ordered delivery makes later messages wait.
+//!
+//! The consumer's own records yield only *suspects*. Once the application no longer holds a message, another member or
+//! an operator may have acknowledged or skipped it. Ordered delivery may also be set for the group at the broker. So
+//! each check asks the suspects' brokers for the oldest unacknowledged offset of each queue and for that setting, and
+//! `find_stall` then decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +50,8 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
         let suspects = unacknowledged.lock().possibly_stalled_queues();
         let brokers = BTreeSet::from_iter(suspects.iter().map(|queue| queue.broker_name.clone()));
         let answers = brokers.into_iter().map(|broker| async move {
-            // Ignore errors: the fetch requests already report an unreachable broker.
+            // After an error, decide without the broker's data. The fetch requests already report an unreachable
+            // broker.
             let group = fetch_group_state(membership, &broker)
                 .await
                 .unwrap_or_default();

@@ -1,5 +1,14 @@
 //! Tracks the messages that a consumer in receive mode (RocketMQ's POP) has received but neither acknowledged nor
-//! rejected, in order to detect stalled queues.
+//! rejected, in order to detect stalled queues. A queue is stalled if the application has not finished a message within
+//! `STALLED_AFTER`, or if the queue is ordered and a message keeps failing.
+//!
+//! The `record_` methods and `forget` follow what the application does with each message. That alone is not enough: a
+//! message that this consumer has returned or dropped may since have been finished by another member of the group. So
+//! the periodic check has three steps:
+//!
+//! 1. `possibly_stalled_queues` names the suspects, from local knowledge.
+//! 2. The caller asks their brokers for the group's `QueueProgress`.
+//! 3. `find_stall` decides for each suspect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +65,8 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // The group has acknowledged everything before this message. If it is the oldest unacknowledged one, it
-            // blocks the queue; if the group is past it, it is done.
+            // `oldest` is the group's first unacknowledged offset. If it is this message, the message blocks the queue.
+            // If it is a later one, this message is done.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.
