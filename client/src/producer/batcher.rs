@@ -3,9 +3,15 @@
 //! limit. Messages that wait for flush and replication (`waits_for_store`) are batched separately from those that do
 //! not.
 //!
-//! A `FullBatch` is any batch that has been closed for sending, whichever limit it has reached. Two semaphores provide
-//! backpressure: `capacity` has a permit for each buffered message, and the producer's `in_flight` has one for each
-//! request.
+//! A message takes this path:
+//!
+//! 1. `BatchedSend` takes a permit of the semaphore `capacity`, which limits the buffered messages.
+//! 2. `Batcher::put` appends it to the open batch, and returns a `BatchSlot` on which the sender waits.
+//! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after the linger time.
+//!    Whatever the cause, it is then called a `FullBatch`.
+//! 4. `dispatch` spawns `send_full`. That takes a permit of the producer's semaphore `in_flight`, which limits the
+//!    requests, returns the `capacity` permits, and sends the batch.
+//! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
 
 use std::future::poll_fn;
 use std::pin::Pin;

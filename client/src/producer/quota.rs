@@ -69,7 +69,8 @@ impl ProducerState {
         loop {
             let answer = match &mut waiter {
                 Some(waiter) => match waiter.wait_until_allowed(give_up_at).await {
-                    // The flag is `FLAG_FOLLOWS` or the like, or 0 for none.
+                    // The flag is `FLAG_FOLLOWS` if another send is in flight. Otherwise it is 0 or, after a refusal,
+                    // `FLAG_RESUMES`, which makes the broker accept following sends again.
                     Ok(ordering_flag) => waiter.call(send_with_flag(ordering_flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },

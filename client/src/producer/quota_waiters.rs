@@ -1,6 +1,15 @@
 //! The wait queues for sends that a broker's quota (rate limit) has refused. After the broker's retry-after time, the
-//! sends resume in their original order: first one alone, and then with a window that grows with each send that is not
-//! refused.
+//! sends resume in their original order: first one alone, and then with a *window* (the number allowed in flight) that
+//! grows with each send that is not refused.
+//!
+//! A send gets a `QuotaWaiter`, whose ticket fixes its position, and goes through these steps:
+//!
+//! 1. `wait_until_allowed` waits for its turn. It returns at once if the queue has had no refusal.
+//! 2. `call` sends the request.
+//! 3. After a refusal, `record_refusal` throttles the queue, and the send returns to step 1 with the same ticket.
+//! 4. Otherwise the waiter is dropped, which widens the window.
+//!
+//! The throttling ends when the queue has no sends left and is removed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;

@@ -1,8 +1,20 @@
 //! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
 //! stored or the deadline passes.
 //!
+//! A send takes a *permit* (one of the producer's `max_in_flight` slots), makes a first `attempt`, and passes the
+//! result to `retry_until_done`. Its `SendTarget` decides where a retry goes:
+//!
+//! - `Any`: the producer chooses the queue, and prefers another broker.
+//! - `Selected`: a function chooses the queue, anew for each attempt.
+//! - `Queue`: the queue is fixed. An attempt that may have stored the message is not repeated, unless the send is
+//!   pinned.
+//!
+//! A topic with `dedup.window` drops a repeated message, but only at the broker that has the first copy. So after an
+//! attempt that may have stored the message, a send to such a topic is *pinned*: all retries go to that attempt's
+//! queue.
+//!
 //! A broker is *hung* from a send's timeout until it answers again. An *unconfirmed* message was stored, but its flush
-//! or replication was not confirmed. A *permit* is one of the producer's `max_in_flight` slots.
+//! or replication was not confirmed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -305,8 +317,8 @@ impl ProducerState {
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
-        // A send to a fixed queue is retryable only once it is pinned. So ask whether the error would be retryable for
-        // a send to any queue.
+        // Pinning is pointless if the error allows no retry. But `may_retry` says no for a fixed queue until the send
+        // is pinned, so ask it as if the target were `Any`.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
