@@ -1,5 +1,12 @@
-//! Converts between ACL users and entries of the catalog, the cluster-wide, versioned metadata that the name servers
-//! keep. Reads the users from a catalog, and turns a change of users into catalog edits.
+//! Converts between ACL users and entries of the catalog, the cluster-wide metadata that the name servers keep. A
+//! catalog has an id, and a *revision* that rises with each change. Each entry carries the revision of its last change.
+//!
+//! To change users, a master reads them with `CatalogUsers::of`, modifies a copy, and turns the difference into catalog
+//! edits with `add_edits`.
+//!
+//! Brokers also save the users in a local file, `users.json`, along with their `origin`: the catalog's version and a
+//! digest of the users. If the digest no longer matches, an operator has edited the file, and `take_edited_passwords`
+//! carries the edited passwords over.
 
 use std::collections::BTreeMap;
 
@@ -56,8 +63,9 @@ impl CatalogUsers {
         }
     }
 
-    /// Merges the Super users (administrators) of these catalogs. Omits the user `except`, and users whose password
-    /// differs between catalogs.
+    /// The Super users (administrators) that a name server accepts, merged from the catalogs of all clusters. A user
+    /// whose password differs between catalogs is left out. So is `except`, the account with which the name servers
+    /// sign their requests to each other, which a catalog must not override.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();

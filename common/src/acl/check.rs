@@ -4,8 +4,15 @@
 //! a *user* of ACL 2.0, which has policies. What a request requires is stated as a `Right`, which covers both kinds, or
 //! as a `Need`, which names only a plain permission.
 //!
-//! A request arrives directly, from a *proxy* on behalf of a gRPC SDK client, or from a *gateway* that relays the
-//! connection of a client of RocketMQ's remoting protocol.
+//! There are three ways to check a request, which all end in `evaluate`:
+//!
+//! - `identify` verifies the signature once, and returns a `Caller`. `require` and `allows` then check that caller's
+//!   rights as often as needed. The broker does this for most requests.
+//! - `authorize` does both in one step, without allocating. It is the broker's fast path for sends.
+//! - `check` also does both, but takes `Need`s and words its errors as for a plain account. The name server uses it.
+//!
+//! A request arrives directly, from a *proxy* on behalf of a gRPC SDK client (the `_sdk` methods), or from a *gateway*
+//! that relays the connection of a client of RocketMQ's remoting protocol (the `_via` methods).
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -78,8 +85,9 @@ impl RequestOrigin {
 pub struct Caller {
     name: Arc<str>,
     pub(super) origin: RequestOrigin,
-    /// The fingerprint of the secret that signed the request. `None` if the account is unknown or the signature is
-    /// invalid.
+    /// The fingerprint of the secret that signed the request. Later checks compare it with the account's current
+    /// fingerprint instead of verifying the signature again, so they notice a changed secret. `None` if the account is
+    /// unknown or the signature is invalid.
     pub(super) secret_fingerprint: Option<Proof>,
 }
 

@@ -4,8 +4,15 @@
 //! The file may be a local copy of the users in the catalog (the cluster-wide metadata) or on the master. A copy from
 //! the catalog records its `origin`: the catalog version, and a digest by which edits by hand are detected.
 //!
-//! The "active" users are those in memory, against which requests are checked. A revocation of rights becomes active
-//! even if the file cannot be written, and is saved later.
+//! The "active" users are those in memory, against which requests are checked. After the start, they change in three
+//! ways:
+//!
+//! - An admin request changes them: `save_or_revoke_in_memory`.
+//! - The master or the catalog sends all users: `replace_users`.
+//! - Someone else changes the file, and `poll` reloads it. A file that is invalid, or that would undo changes of the
+//!   catalog, is ignored.
+//!
+//! A revocation of rights becomes active even if the file cannot be written. `poll` then retries the write.
 
 use std::fmt::Write;
 use std::fs;
@@ -48,7 +55,8 @@ pub(super) struct UserFile {
     /// Why the current content of the file could not be applied.
     pub(super) load_error: Option<String>,
     unsaved: Option<UnsavedRevocations>,
-    /// See [`declare_only_writer`].
+    /// Whether no other server writes the file, so that any outside change is an operator's. False for a filter server,
+    /// which reads its broker's file, and for a master that may share the file with other masters.
     is_only_writer: bool,
 }
 
@@ -141,15 +149,17 @@ impl UserFile {
         }
     }
 
-    /// Whether applying `from_file` would roll the active users back to an older catalog state. An older file is
-    /// accepted only if it was edited by hand and only revokes rights.
+    /// Whether a changed file must be ignored, because it would roll the active users back to an older catalog state.
+    /// For example, an old copy of the file could bring back a deleted user.
+    ///
+    /// An older file is still accepted if it has the same users, or if it was edited by hand and only revokes rights.
     fn is_rolled_back_by(&self, from_file: &Users) -> bool {
         let Some(active_version) = self.users.catalog_version() else {
             return false;
         };
-        // A server may share the file with a broker that writes it (`!is_only_writer`). That broker may overwrite an
-        // edit by hand with the catalog's users, or switch to a rebuilt catalog with a new id. The reading server must
-        // accept both.
+        // If another broker writes this file too, two of its changes must not count as a rollback: it may overwrite an
+        // edit by hand with the catalog's users (first arm), or switch to a rebuilt catalog, which has a new id (third
+        // arm).
         let is_older = match from_file.catalog_version() {
             _ if !self.is_only_writer && self.users.are_edited() => false,
             Some(version) if version.id == active_version.id => {

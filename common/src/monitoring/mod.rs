@@ -91,6 +91,10 @@ pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec
 }
 
 /// A role whose health and metrics are served. During startup, it may be only the part of the role that already runs.
+///
+/// `ready`, `trouble` and `problems` describe the same health in rising detail, and by default each is derived from the
+/// one before. A role with only one reason not to be ready implements just `ready`. A role with several implements
+/// `problems`, and derives the simpler results from it with `Trouble::worst_of` and `Trouble::readiness`.
 pub trait Monitored: Send + Sync + 'static {
     /// Whether the role is ready for requests.
     ///
