@@ -1,6 +1,9 @@
 //! Version 1 of the ABI between the filter server (the host) and WebAssembly message filters (the guests): export and
 //! import names, error codes, and selectors, which tell the host functions `text` and `number` what to return.
 //!
+//! The host calls the guest's export `filter` once for each message, without arguments. The guest fetches what it needs
+//! of that message by calling host functions, which copy it into the guest's memory.
+//!
 //! Selectors and imports may be added within ABI 1, since a server refuses a module with an unknown import and names
 //! that import. Changing a meaning needs a new `MARKER`.
 //!
@@ -28,7 +31,16 @@ pub const HOST: &str = "minimq";
 /// AssemblyScript's abort: `env.abort(message, file, line, column)`.
 pub const ABORT: (&str, &str) = ("env", "abort");
 
-/// The functions of the host: name, number of `i32` parameters, and whether they return an `i32`.
+/// The functions of the host: name, number of `i32` parameters, and whether they return an `i32`. A negative result is
+/// an error code, such as `ABSENT`. Below, `name`, `out` and `line` are pointers into the guest's memory.
+///
+/// - `property(name, name_len, out, capacity)` copies at most `capacity` bytes of a value, and returns its whole
+///   length.
+/// - `property_i64(name, name_len, out)` and `property_f64` store the value as a number, and return 0.
+/// - `property_count()` and `property_name(index, out, capacity)` list the properties.
+/// - `text(selector, out, capacity)` and `number(selector, out)` fetch the message's other fields.
+/// - `body(from, out, len)` copies a part of the decompressed body, and returns the number of bytes copied.
+/// - `log(level, line, len)` writes a log line.
 pub const FUNCTIONS: [(&str, usize, bool); 9] = [
     ("property", 4, true),
     ("property_i64", 3, true),

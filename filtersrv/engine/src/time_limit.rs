@@ -26,13 +26,13 @@ pub(crate) fn ticks(time: Duration) -> u64 {
 #[derive(Debug)]
 pub(crate) struct TimeLimit {
     limit: Duration,
-    /// The current call may use this multiple of `limit`.
+    /// The current call may use this multiple of `limit`. The host raises it as the filter reads a large body.
     pub(crate) multiplier: u32,
     limit_ticks: u64,
     /// When measuring started, which may be several calls ago.
     started_at: Instant,
     cpu_at_start: Duration,
-    /// A lower bound on the wall-clock duration of the current call at its next check.
+    /// The wall-clock time granted to the current call so far. By its next check, it has run at least this long.
     min_call_duration: Duration,
     /// The thread's CPU time at the current call's first `check`.
     cpu_at_first_check: Option<Duration>,
@@ -85,11 +85,16 @@ impl TimeLimit {
         }
     }
 
-    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. The
-    /// estimate is the larger of two lower bounds:
+    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage must be estimated. To
+    /// never stop a filter too early, the estimate is the larger of two lower bounds:
     ///
     /// - the CPU time since measuring started, minus the most that earlier calls can have used;
     /// - the CPU time since this call's first check.
+    ///
+    /// For example, the limit is 10 ms, and a call is first checked 50 ms after `begin`. It has run for at least 10 ms,
+    /// so earlier calls have used at most 40. If the thread has used 47 ms of CPU time, this call has used at least 7,
+    /// and gets about 3 more. On a busy machine the first bound may stay at 0, and the second one then ends an endless
+    /// call.
     fn remaining_ticks(&mut self, elapsed: Duration, cpu_now: Duration) -> Option<u64> {
         // The CPU time of earlier calls is unknown, but cannot exceed the wall-clock time before this call began.
         let max_cpu_of_earlier_calls = elapsed.saturating_sub(self.min_call_duration);
