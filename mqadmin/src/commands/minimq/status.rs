@@ -2,8 +2,8 @@
 //! refreshing the brokers and groups.
 //!
 //! Each table column is a tuple of text heading, JSON key and cell function. An empty heading omits the column from
-//! text output, and an empty key omits it from JSON. *Terminal style* is the output format for people, as opposed to
-//! scripts.
+//! text output, and an empty key omits it from JSON. *Terminal style* (`dialect::is_plain_mode`, for its plain words)
+//! is the output format for people at a terminal, as opposed to scripts.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! message's "location" says where it is now: in a queue of its topic, or elsewhere, such as among timed messages,
 //! retries or dead letters.
 //!
-//! A broker *set* is a master and its slaves. The `expect_*` calls make the command report an incomplete result if a
-//! set that may hold matches is down.
+//! A broker *set* is a master and its slaves. Recording the *unreached sets* makes the command report an incomplete
+//! result if a set that may hold matches is down.
 
 use clap::Args;
 use minimq_client::Delivery;

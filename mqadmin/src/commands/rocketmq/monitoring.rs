@@ -40,7 +40,7 @@ struct StartMonitoringArgs {
     behind: i64,
 }
 
-/// The problems of a group, each as (kind, description). `group.diff` is its lag in messages.
+/// The problems of a group, each as (kind, description).
 fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     let lag_text = text::count_as(group.lag_messages, "message waits", "messages wait");

@@ -1,4 +1,7 @@
 //! Tables of topics with their size, rate and lag: `mqadmin topic top`, and the detailed form of `topicList`.
+//!
+//! A `Column` is (text heading, JSON key, function for the cell). A column with an empty heading appears only in JSON.
+//! The last argument of `screen_columns` names the columns that a narrow terminal may drop.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -104,7 +107,6 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             failures.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
-    // A column with an empty heading appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),

@@ -1,6 +1,16 @@
 //! `mqadmin backup`: copies what the backup still lacks of a broker's commit log. The log is stored in parts, one file
 //! for each range of offsets, which a manifest lists. A "run" is one execution of the command.
 //!
+//! A run (`backup`, at the end of this file) has these steps:
+//!
+//! 1. Checks that the existing backup comes from this broker's log (`find_mismatch`), and has all its files
+//!    (`check_files`).
+//! 2. Finds the *gaps*, the ranges of the broker's log that the manifest lacks. What an interrupted run has already
+//!    stored is reused (`resumable_parts`), and the rest is divided into parts (`missing_ranges`).
+//! 3. Copies those parts, and verifies the records in them (`copy_all`). Now and then it lists the finished parts in
+//!    a *progress file*, from which the next run can resume.
+//! 4. Writes the new manifest (`commit_manifest`).
+//!
 //! A run never overwrites a stored part, and takes effect only when it replaces the manifest that it started from. So
 //! neither an interrupted run nor two concurrent runs can corrupt a backup.
 
@@ -149,7 +159,8 @@ impl Copier<'_> {
         Ok(parts)
     }
 
-    /// The ranges of the parts that a manifest lacks.
+    /// Divides the manifest's gaps into ranges, one for each part to copy. A range has at most `PART_BYTES`, and lies
+    /// within one log file.
     fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
         for gap in manifest.gaps(self.log_range()) {
@@ -157,8 +168,9 @@ impl Copier<'_> {
             while from < gap.end {
                 let file_end = from - from % self.log_info.file_size + self.log_info.file_size;
                 let limit = (from + PART_BYTES).min(file_end).min(gap.end);
-                // Prefer the longest stored file that starts at `from` and is as long as its name says. This reuses the
-                // last, shorter part of an interrupted run. File names sort as their ranges do.
+                // An interrupted run may have stored a shorter part at `from`, as its last one. To reuse that file, end
+                // the range where it ends. A file's name states its range, and names sort as ranges do, so search
+                // backwards for the longest file that starts at `from` and is as long as its name says.
                 let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
                 let mut stored = self.listing.range(names).rev();
                 let to = stored.find_map(|(name, length)| {
@@ -308,6 +320,7 @@ impl Copier<'_> {
         else {
             return Ok(());
         };
+        // `CORRUPT_FIELD` turns this one-byte read into a report of the corruption.
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
         send_request(self.cx, self.addr, request.with_ext(CORRUPT_FIELD, "true")).await?;

@@ -130,8 +130,9 @@ pub(super) async fn plan(
             planner.plan_attach(&path, desired, entry, FilterVersion::default());
             continue;
         }
-        // Use the group's pinned module, or else the one in the `filters` section. If the file has neither, fetch the
-        // deployed module, so that it can be copied to the sets that lack it. `None` means an error was recorded.
+        // Use the group's pinned module, or else the one in the `filters` section. If the file has neither, download
+        // the version that the group uses now (for a new attachment, the newest), so that it can be copied to the sets
+        // that lack it. `version` is `None` if an error was added to the plan.
         let version = match pinned.get(&(group, topic)).or(declared.get(&desired.name)) {
             Some(version) => version.clone(),
             None => {
@@ -270,8 +271,10 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// Applies `entry` and `version` to `after`, and plans that attachment at each set. A change that may drop more
-    /// messages is recorded as a loss, which `apply` accepts only with `--allow-loss`.
+    /// Completes an attachment, and plans it at each set. `after` starts as the group's current attachment of this
+    /// filter, or as a new one. It gets the settings that the file gives in `entry`, and the module in `version`, which
+    /// is empty for an expression. A change that may drop more messages is recorded as a loss, which `apply` accepts
+    /// only with `--allow-loss`.
     fn plan_attach(
         &mut self,
         path: &[&str],
@@ -279,8 +282,9 @@ impl Planner<'_> {
         entry: &Attachment,
         version: FilterVersion,
     ) {
-        // One module may be deployed under several version numbers. Switch to `version` only if some set does not
-        // already have the desired module attached under the number in `after`.
+        // One module may be deployed under several version numbers, say 2 and 5, and `version` is then 5. If the group
+        // uses 2 at every set, it has the right module already, and no change should be planned. So switch the number
+        // only if some set differs.
         let is_current = |set: &SetState| {
             set.attachment(&after.group, &after.topic)
                 .is_some_and(|attached| {

@@ -1,6 +1,9 @@
-//! Sends the changes that `mqadmin apply` has planned to masters and name servers. Without a catalog (the cluster-wide
-//! store of settings), the master of each broker set (a master and its slaves) gets its own requests. With one, a
-//! change is sent once, to a master that proposes it to the catalog.
+//! Sends the changes that `mqadmin apply` has planned to masters and name servers.
+//!
+//! A plan has a separate `Change` for each broker set (a master and its slaves): a new topic on three sets is three
+//! changes. Without a catalog (the cluster-wide store of settings), each goes to its own set's master. With a catalog,
+//! identical changes are merged into one `Step`, which goes to a single master, the *proposer*. That master writes it
+//! to the catalog, from which all masters apply it.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -63,7 +66,9 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Groups the steps by master address. All steps that go through the catalog are listed under its proposing master.
+/// Turns the changes of broker sets into lists of steps, each to be sent in order. The key is a master's address. All
+/// steps that go through the catalog share the list of its default proposer, although a topic's step may be sent to
+/// another master (`Step::addr`).
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut step_index_by_change = BTreeMap::new();
@@ -108,7 +113,13 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     by_master
 }
 
-/// Sends all changes. The steps of a master stop at the first failure, because later ones may depend on the failed one.
+/// Sends all changes, in these phases:
+///
+/// 1. The changes of broker sets. Each list of steps stops at its first failure, because later steps may depend on the
+///    failed one.
+/// 2. With a catalog, a wait until the masters have applied it.
+/// 3. The changes at the name servers.
+/// 4. A wait until the new topics have routes.
 pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
     let mut sent = SendOutcome::default();
     for steps in steps_by_master(plan).values() {
