@@ -134,7 +134,8 @@ impl TopicPlan<'_> {
             .map_or(Some(set), |catalog| catalog.master_of(set))
     }
 
-    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read.
+    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read. Also `None`
+    /// without a catalog, or if the set's master cannot be asked.
     async fn hidden_messages_risk(
         &self,
         cx: &Context,

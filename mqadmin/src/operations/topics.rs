@@ -2,9 +2,16 @@
 //! configuration. In a cluster with a catalog (the cluster-wide store of settings), one master makes the change for all
 //! sets; otherwise each master is asked.
 //!
-//! A *patch* changes only the given settings, while a full update resets the others to their defaults. An update also
-//! maintains the topic's *order configuration*: the fixed list of queues, stored at the name servers, to which
-//! producers map keys.
+//! A *patch* changes only the given settings, while a full update resets the others to their defaults. With or without
+//! a catalog, `TopicUpdate::run` takes these steps:
+//!
+//! 1. Read the current copies, and plan the new configuration for each set of the *target*, the broker or cluster that
+//!    the user has selected.
+//! 2. Check the plan's *risks*, such as hiding unread messages or reordering a key's messages. Depending on the risk
+//!    and the caller, `handle_risks` warns, refuses, or resizes the topic in a way that keeps the order.
+//! 3. Send the change.
+//! 4. Update the topic's *order configuration*: the fixed list of queues, stored at the name servers, to which
+//!    producers map keys.
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
@@ -211,14 +218,14 @@ impl TopicUpdate<'_> {
                 .transpose()?,
             ..*self
         };
+        // `None` if the cluster has no catalog, or the catalog does not store the queues of this kind of topic.
         match PlacedTopic::read(cx, target, self.name).await? {
             Some(before) => update.run_in_catalog(cx, target, &before).await,
             None => update.run_at_each_master(cx, target).await,
         }
     }
 
-    /// Plans the topic's configuration at each set, checks the risks, changes the catalog, and updates the order
-    /// configuration.
+    /// The update with a catalog. `before` is the topic's current state at all sets.
     async fn run_in_catalog(
         &self,
         cx: &Context,
@@ -370,7 +377,9 @@ impl TopicUpdate<'_> {
         .await
     }
 
-    /// Decides what to do with the order configuration. Fails early if the name servers would refuse that.
+    /// Decides what to do with the order configuration; `None` leaves it alone. `adds_sets` means that an existing
+    /// topic is extended to further sets. Fails if the name servers would refuse the step, so that this shows before
+    /// the topic is changed.
     async fn plan_order_step(
         &self,
         cx: &Context,
@@ -398,8 +407,7 @@ impl TopicUpdate<'_> {
         Ok(Some(step))
     }
 
-    /// The update without a catalog: reads the topic from the masters, checks the risks, sends each master its new
-    /// configuration, and updates the order configuration.
+    /// The update without a catalog, which is sent to each master of the target.
     async fn run_at_each_master(
         &self,
         cx: &Context,
@@ -441,6 +449,7 @@ impl TopicUpdate<'_> {
         };
         let (done, failures) = cx
             .fan_out(&brokers, |addr| {
+                // A master that lacks the topic also gets the attributes that it has at the other sets.
                 let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
                     topic.extras.attributes.as_ref()
                 });

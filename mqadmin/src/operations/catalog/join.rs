@@ -1,6 +1,12 @@
-//! `cluster join`: merges the local settings of a broker set (a master and its slaves) into the catalog, the
-//! cluster-wide store of settings. Then it *admits* the set, which makes it a *member*: one that applies the catalog's
-//! changes. A broker's "standing" is its state of membership.
+//! Makes a broker set (a master and its slaves) a *member* of the catalog, the cluster-wide store of settings. A member
+//! applies the catalog's changes; a broker's "standing" is its state of membership. `cluster join` has three steps:
+//!
+//! 1. `Candidate::read` fetches the set's local settings from its master.
+//! 2. `join` merges them into the catalog.
+//! 3. `join` then calls `admit`, which asks the master to follow the catalog from that version on.
+//!
+//! `cluster init` builds a new catalog from all sets at once, in place of step 2. It then calls
+//! `admit_with_late_changes` for a cluster's first catalog, or `admit` for a rebuilt one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -118,10 +124,12 @@ impl Candidate {
         self.has_copy_of(catalog) && self.settings.report.standing == CatalogMembership::Lost
     }
 
-    /// Merges the set's settings into the catalog, and admits the set.
+    /// Merges the set's settings into the catalog, and admits the set. `prefer` names the side that wins a conflict:
+    /// the set or the catalog.
     ///
-    /// A member holds back a topic's deletion if it has messages from after that deletion. Joining a set that is
-    /// already a member merges nothing, and only makes it skip those deletions.
+    /// Joining has a use for a member too. If a topic was deleted in the catalog, but the set has messages of it from
+    /// after that deletion, the set holds the deletion back and reports it as pending. Joining again merges nothing,
+    /// and only makes the set skip such deletions and keep the topics.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
@@ -185,7 +193,8 @@ impl Candidate {
             }
         } else {
             merge.add(self.source(), prefer)?;
-            // List the topics that the set still has because it has not seen their deletion.
+            // The catalog has a tombstone (`Kind::Mark`) for a deleted topic. If the set never saw that tombstone and
+            // still has the topic, the join brings the old messages back. List those topics for the operator.
             for tombstone in content.of_kind(Kind::Mark) {
                 let topic = Kind::Topic.key(tombstone.name());
                 if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(tombstone)

@@ -1,9 +1,13 @@
 //! Merges the local settings of broker sets (each a master and its slaves) into the entries of the catalog, the
 //! cluster-wide store of settings, and lists where they differ. The user resolves conflicts with `--prefer`.
 //!
+//! `Merge::of_sets` builds a first catalog, and `Merge::add` merges one more set into existing entries. Neither fails
+//! on a conflict. They record it as a `Difference` without an outcome, so that `refuse_conflicts` can report all
+//! conflicts together.
+//!
 //! Each key has a `Kind`, such as a topic, a group, an `Attachment` (a message filter applied to a group) or a
-//! `BrokerKey` (a broker setting for the whole cluster). A topic's entry has a *placement* for each set that hosts it:
-//! its queue counts and permission there.
+//! `BrokerKey` (a broker setting for the whole cluster). A topic's entry has a *placement* for each set that hosts it
+//! (`sets`): its queue counts and permission there. The entry also lists the sets whose placement was removed (`left`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -76,8 +80,7 @@ impl Merge {
             };
             let mut value = winner.value.clone();
             if winner.is_placed_topic() {
-                // Take the winner's attributes, but the placements of all sets. `left` lists the sets whose placement
-                // was removed.
+                // Take the winner's attributes, but the placements of all sets.
                 let mut topic = winner.topic()?;
                 for variant in &variants {
                     let local = variant.topic()?;
@@ -192,8 +195,9 @@ impl Merge {
         Ok(())
     }
 
-    /// The first variant if all are equal, and otherwise the preferred one. `None` for a conflict that `prefer` does
-    /// not resolve.
+    /// Chooses among `variants`, the values that several sources have for one key. If all are equivalent, returns the
+    /// first. Otherwise records the difference, and returns the value of the source that comes first in `prefer`, or
+    /// `None` if `prefer` names none of them.
     fn choose<'v>(
         &mut self,
         variants: &[SourceValue<'v>],
@@ -272,7 +276,9 @@ pub(super) struct SourceValue<'v> {
     source: &'v str,
     key: &'v str,
     value: &'v Opaque,
-    /// The set whose placement counts in a comparison of topics.
+    /// For a topic: the set whose placement is compared too. With `None`, placements are ignored, since different sets
+    /// may well have different ones. It is set when a set's own placement is compared with the one that the catalog has
+    /// for that set.
     compared_set: Option<&'v str>,
 }
 

@@ -1,15 +1,24 @@
 //! `broker drain` and `broker resume`: moves producers away from a broker set (a master and its slaves), or back to it,
 //! by editing the catalog, the cluster-wide store of settings.
 //!
-//! A topic that only the drained set can serve gets a placement (queue counts and permission) at another set. Sends to
-//! an ordered topic are paused while its keys move to other queues.
+//! A set is active, draining (read-only in the routes) or retired (removed from the cluster). For most topics it is
+//! enough to change that state. Two kinds of topic also need a `TopicMove`, a change of their *placements* (queue
+//! counts and permission at each set):
 //!
-//! Each such change is a `TopicMove`. Its progress is stored in the topic's catalog entry as a *resize* record, with
-//! the placements `from` and `to`, so that an interrupted command can be continued or undone. To *switch* is to
-//! activate the new write queues.
+//! - A topic that only the drained set can serve gets a placement at another set.
+//! - An ordered topic's keys move to other queues, where new messages could overtake unconsumed ones. So its sends
+//!   are *paused* until the old messages are consumed.
 //!
-//! A set is active, draining (read-only in the routes) or retired (removed from the cluster). A draining set is
-//! finally *sealed*, so that it refuses sends.
+//! `plan` finds these topics, and `execute_moves` then takes these steps:
+//!
+//! 1. Pause the ordered topics, and *switch* all moved topics to their new write queues.
+//! 2. Change the set's state, and wait for producers to fetch the new routes.
+//! 3. For a drain, *seal* the set, so that it refuses sends.
+//! 4. Unpause each topic once its groups have no lag.
+//!
+//! A move's progress is stored in the topic's catalog entry as a *resize* record, with the old placements (`from`) and
+//! the new ones (`to`). After an interruption, the same command continues from there, and the opposite command undoes
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +73,7 @@ pub(crate) async fn drain_or_resume(
             })
             .await?;
     }
+    // Wait until the set has applied the current catalog.
     session.wait_for_set(set).await?;
     // The set may have been retired with unconsumed messages. Make them readable again.
     if direction == Direction::Resume && session.require_broker_set(set)?.state == SetState::Retired
@@ -254,10 +264,12 @@ impl Planner<'_> {
         if !pauses && !needs_other_set {
             return Ok(None);
         }
+        // For a paused topic, this takes over the interrupted run's resize record, with its `from` and its step.
         let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
-        // If the interrupted run went in the opposite direction, abort it: its old placements are the goal now.
+        // The interrupted run went in the opposite direction, for example a drain that this resume undoes. Its `from`
+        // is what this command wants, and `Aborting` makes the move end there instead of at `to`.
         if unfinished.is_some()
             && !direction.is_goal_reached(set, &resize.to)
             && direction.is_goal_reached(set, &resize.from)
@@ -268,8 +280,8 @@ impl Planner<'_> {
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // The set is inactive, so producers see no write queues there, even if `updateTopic -c` has configured
-            // some. Record 0 as the starting point.
+            // A new move at an inactive set. Producers see no write queues there, even if `updateTopic -c` has
+            // configured some. So record 0 in `from`, the state to which an abort would return.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
@@ -343,8 +355,7 @@ impl Planner<'_> {
     }
 }
 
-/// Switches the topics to their new queues, changes the set's state, waits for producers to get the new routes, seals
-/// or unseals the set, and unpauses the topics.
+/// Takes the four steps listed at the top of this file.
 async fn execute_moves(
     session: &Session<'_>,
     set: &str,

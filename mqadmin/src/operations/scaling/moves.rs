@@ -2,13 +2,19 @@
 //! Progress is stored as a `Resize` record in each topic's entry in the catalog, the cluster-wide store of settings.
 //! The record names its *owner*, the run of `mqadmin` that drives it; another run may take it over.
 //!
-//! An ordered topic goes through these steps. Other topics get their new queues at once, and start at step 3.
+//! When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
+//! its old ones. Such a topic therefore goes through these steps. Other topics get their new queues at once, and start
+//! at step 3.
 //!
 //! 1. `Closed`: sends are paused.
 //! 2. `Switched`: the topic has its new write queues. Sends resume when its groups have consumed the old queues.
 //! 3. `Shrinking`: the queues to be removed are still readable.
 //!
-//! All topics of one command take each step together, so that they share the waits.
+//! A command calls `switch` (steps 1 and 2), `propagate_routes` if it has to wait for producers, and `unpause`. That
+//! ends the resize, or enters step 3 if there are queues to remove, which is left to the caller. All topics of one
+//! command take each step together, so that they share the waits.
+//!
+//! A paused resize is undone with the same calls, in the step `Aborting`: the target is then the old placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,12 +93,14 @@ impl TopicMove {
         }
     }
 
-    /// The target placements, with the queues to be removed still readable.
+    /// The target placements, with the queues to be removed still readable. A move from 8 queues to 4 has 4 write
+    /// queues and 8 read queues here.
     pub(super) fn switched_placements(&self) -> Placements {
         with_read_only_queues(self.target(), &self.resize.from)
     }
 
-    /// The old placements, with the queues to be added already readable.
+    /// The old placements, with the queues to be added already readable. A move from 4 queues to 8 has 4 write queues
+    /// and 8 read queues here. Only `prepare_broadcasters` stores these.
     fn widened_placements(&self) -> Placements {
         with_read_only_queues(&self.base_entry.sets, self.target())
     }
@@ -482,7 +490,9 @@ impl Session<'_> {
         .await
     }
 
-    /// Like `edit_owned`, for an edit that may end the resize. Stops tracking this run's ownership first.
+    /// Like `edit_owned`, for an edit that may end the resize. Each refresh of the catalog fails if this run no longer
+    /// owns a topic in `owned_topics`. So the topics are removed from there first, or the end of their resize would
+    /// look like a takeover.
     pub(super) async fn finish_owned(
         &self,
         moves: &[&TopicMove],

@@ -2,7 +2,12 @@
 //! and may abandon unconsumed messages there. When the set is resumed, this module makes those messages readable again.
 //!
 //! It does so by editing the *catalog*, the cluster-wide settings, in which a *placement* is a topic's queue counts and
-//! permission at one set.
+//! permission at one set. Each affected topic gets a placement at the set with read queues only.
+//!
+//! Those queues are needed only until they are consumed. The catalog has a state for that: a `Resize` (a change of a
+//! topic's placements, `from` old `to` new ones) in its step `Shrinking`, in which sends go on and surplus queues wait
+//! to be consumed and removed. So the placement is added to `from` but not to `to`, as if a resize were about to remove
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +23,8 @@ use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// Gives each topic with abandoned messages read-only queues at the set. The queues are temporary, so the catalog
-/// records them as part of an unfinished topic resize, at the step that waits to remove them.
+/// Gives each topic with abandoned messages read-only queues at the set. Runs while the set is still retired, before
+/// producers are moved back to it. Fails if another resize has paused the sends of such a topic.
 pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let abandoned = count_remains(session, set, None).await?;
     if abandoned.is_empty() {
@@ -34,6 +39,7 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     }
     let mut placements = BTreeMap::new();
     for (topic, entry) in session.all::<TopicEntry>()? {
+        // The broker counts some messages without reading them. Such an item has no topic, and may belong to any.
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
         // The topic was once at this set (`left`), and may have abandoned messages there. Its placement with the most
@@ -73,7 +79,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
                 if resize.step != ResizeStep::Shrinking {
                     return Err(paused_error(topic, resize));
                 }
-                // Take over the resize: a command that is still waiting on it would remove the queues again.
+                // `owner` is the run of `mqadmin` that drives the resize. Take it over: an earlier command that is
+                // still waiting to finish it would remove the queues again.
                 resize.owner = session.run_id;
                 resize.from.insert(set.to_owned(), *placement);
                 entry.place(set, *placement);

@@ -1,10 +1,19 @@
-//! `topic resize`: changes a topic's placements, which are its queue counts at each broker set (a master and its
-//! slaves). Sends to an ordered topic are paused during the switch, and removed queues stay readable until they are
-//! consumed. Progress is stored in the catalog (the cluster-wide settings on the name servers), so an interrupted
-//! resize can be continued or aborted.
+//! `topic resize`: changes a topic's *placements*, which are its queue counts at each broker set (a master and its
+//! slaves).
 //!
-//! A `Session` is one run of the command, with its view of the catalog. A `TopicMove` is the planned change from the
-//! old placements to the new ones.
+//! With other write queues, a message key maps to another queue, where new messages could overtake the key's unconsumed
+//! ones. So an ordered topic is resized in these steps (`run`), and any other topic without the pause:
+//!
+//! 1. Pause the sends (`ResizeStep::Closed`).
+//! 2. Switch to the new write queues (`Switched`), and wait until producers have the new routes.
+//! 3. Resume the sends once the topic's groups have no lag.
+//! 4. Keep the old queues readable until they are consumed (`Shrinking`), and then remove them.
+//!
+//! The step is stored in the topic's `TopicEntry` in the catalog (the cluster-wide settings on the name servers). So an
+//! interrupted resize can be continued, or aborted while sends are paused.
+//!
+//! A `Session` is one run of the command, with its view of the catalog. It *owns* a resize if the entry names this run.
+//! A `TopicMove` is the planned change from the old placements to the new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,7 +87,6 @@ pub(crate) async fn resize(
     plan_and_run(session, topic, |snapshot, entry| {
         let to = target_placements(session, entry, request)?;
         let changes_write_queues = session.write_queues(&entry.sets) != session.write_queues(&to);
-        // Other write queues map message keys to other queues, which would break the order unless sends are paused.
         let pauses_sends = changes_write_queues && (request.ordered || snapshot.is_ordered(topic));
         TopicMove::new(session, topic, entry, to, pauses_sends)
     })
@@ -208,7 +216,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
     // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough. That does nothing
-    // if another run has advanced the resize meanwhile; the full abort below then follows.
+    // if another run has advanced the resize meanwhile. Producers may then have seen the new queues, so the full abort
+    // below follows: it takes the steps of a resize, with the old placements as the target.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
             .unpause_unswitched(&|name, current| name == topic && current == resize)
@@ -287,8 +296,7 @@ fn target_placements(
     Ok(to)
 }
 
-/// The steps of a resize: switch the write queues (pausing an ordered topic), wait for producers to get the new routes,
-/// resume sends, and remove the old queues.
+/// Takes the steps in the module's description. A dry run only warns of obstacles.
 async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failure> {
     let moves = std::slice::from_ref(&change);
     let mut remains = Vec::new();
@@ -337,6 +345,8 @@ async fn remove_old_queues(
                     remains.extend(session.remaining_messages(set, &query).await?.items);
                 }
             }
+            // Consumers are connected for all that is left. `not_yet` makes `retry` ask again, until `--wait` has
+            // passed.
             if !remains.is_empty() && remains.iter().all(|item| item.has_members) {
                 return not_yet(format!(
                     "sends go to the new queues, but the old ones are not consumed: {}",
