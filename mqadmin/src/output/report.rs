@@ -1,7 +1,10 @@
 //! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, and what could not be
 //! done. All output passes through here, where the control characters in users' text are escaped.
 //!
-//! Text has two styles: that of RocketMQ's `mqadmin`, which scripts parse, and a *terminal style* for people.
+//! A command builds a `Report` with both the text and the JSON, and `to_string_in` renders one of them. Text has two
+//! styles. The default is that of RocketMQ's `mqadmin`, which scripts parse. *Plain mode* translates its headings and
+//! codes into plain words. It applies if the output goes to a terminal, and the command was not typed in RocketMQ's
+//! style, as `topicList` is.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -33,7 +36,7 @@ enum Block {
         headings: Vec<&'static str>,
         rows: Vec<Row>,
         /// Columns that are dropped on a narrow screen, in this order. With `None`, the table is fitted to the screen
-        /// only in terminal style.
+        /// only in plain mode.
         optional_columns: Option<&'static [&'static str]>,
     },
 }
@@ -176,8 +179,9 @@ impl Report {
         self
     }
 
-    /// Records whether the thing that the command would delete is absent. If so, the user is not asked for
-    /// confirmation.
+    /// For the report of a precheck, which runs before the user is asked to confirm a command. Records whether the
+    /// thing that the command would delete is absent. If so, and nothing has failed, the command is neither confirmed
+    /// nor run.
     pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
         self.found_nothing = is_absent;
         self
@@ -187,6 +191,7 @@ impl Report {
         self.found_nothing && self.failures.is_empty()
     }
 
+    /// Removes the warnings that the precheck has printed already, so that none appears twice.
     pub(crate) fn without_warnings(mut self, printed: &[String]) -> Self {
         self.warnings.retain(|warning| !printed.contains(warning));
         self
@@ -229,7 +234,7 @@ impl Report {
                     headings,
                     rows,
                     optional_columns,
-                    // Terminal style always fits a table to the screen. Otherwise a table is fitted only if it has
+                    // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
                     // `optional_columns` and the width is known.
                 } => match optional_columns.zip(terminal::width()) {
                     _ if dialect::is_plain_mode() => {
