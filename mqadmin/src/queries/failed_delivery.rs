@@ -1,5 +1,10 @@
-//! Finds out whether a consumer group has failed to consume a message. The group's offset advances past a failed
-//! message too, so this searches the retry, delay and dead-letter topics for copies of it.
+//! Finds out whether a consumer group has failed to consume a message. The group's offset does not tell, because it
+//! advances past a failed message too.
+//!
+//! But each failure leaves a copy of the message, with the same id and a higher retry count. The copy waits in the
+//! delay or timer topic, and then moves to the group's retry topic. After the last attempt, it goes to the group's
+//! dead-letter topic instead. This file searches those four topics by the id, and the copy with the highest count
+//! decides the outcome.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};

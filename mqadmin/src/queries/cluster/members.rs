@@ -141,8 +141,12 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
     }
 }
 
-/// The address under which the set already has the peer with this id. It differs from the address in `--peers` if the
-/// broker sets `brokerIP1`.
+/// Matches the entry `id` of `--peers` with a node that the set already has, and returns that node's address. `None` if
+/// there is no such node.
+///
+/// Comparing addresses is not enough: a broker that sets `brokerIP1` registers under another address than `--peers`
+/// has. So nodes are matched by id. A node's id comes from the first source that has one: its own report, the election
+/// state, or the position of its address in `--peers`.
 fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
