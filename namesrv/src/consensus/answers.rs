@@ -2,8 +2,8 @@
 //! slaves): heartbeats from brokers (`REPORT_MEMBER`), Raft messages from peers (`AGREE`), and requests from tools
 //! (`ControllerRequestProcessor` of RocketMQ 5.x).
 //!
-//! `self.machine` is the state that Raft has committed: each set's members, master, and *epoch* (the number of its
-//! master's term). `self.brokers` is what this name server has learned from heartbeats. A *store* id identifies the
+//! `self.state_machine` is the state that Raft has committed: each set's members, master, and *epoch* (the number of
+//! its master's term). `self.brokers` is what this name server has learned from heartbeats. A *store* id identifies the
 //! data on a server's disk, so that a wiped server is not mistaken for its former self. The *step* of an `AGREE`
 //! request is its message type.
 
@@ -142,7 +142,9 @@ impl Consensus {
         self.brokers.lock().can_fail_over(set)
     }
 
-    /// Records a broker's heartbeat, and answers with its set's master, epoch and in-sync set.
+    /// Records a broker's heartbeat, and answers with its set's master, epoch and in-sync set. That answer is how the
+    /// broker learns its role, and how a master is told to step down. An empty answer names no master, and so gives the
+    /// broker no role.
     fn handle_heartbeat(
         &self,
         request: &Command,

@@ -1,5 +1,13 @@
 //! Derives Raft commands from the brokers' heartbeats and from administrators' requests. The commands change the
-//! members, the in-sync set or the master of a broker set (the brokers that replicate one log).
+//! members, the master or the *in-sync set* (the members that have all acknowledged messages) of a broker set (the
+//! brokers that replicate one log).
+//!
+//! Two views of the broker sets are compared. The argument `sets` is the state that Raft has committed. `self.sets` has
+//! the latest heartbeat of each broker, as received by this name server.
+//!
+//! A set's `epoch` rises with each election of a master, and its `version` with each change of the in-sync set. A
+//! command carries the values from which it was derived, and is rejected if either has changed by the time it is
+//! applied.
 
 use std::collections::BTreeMap;
 
@@ -78,8 +86,9 @@ impl Brokers {
                 .get(name)
                 .filter(|requested| now < requested.until_ms);
             let requested = requested.and_then(|requested| requested.id);
-            // Some elections need not wait for the heartbeat timeout. They are skipped if an administrator has named a
-            // master, because only `decide` honours that choice.
+            // `decide` makes the regular election, which waits for timeouts. Two cases need not wait: the master is
+            // already suspected or unhealthy, or all members of a new set have reported. Both are ignored if an
+            // administrator has named a master, because only `decide` honours that choice.
             let early = self
                 .replace_master_early(set, brokers, now)
                 .or_else(|| self.elect_first_master_if_all_present(set, brokers, now))
@@ -310,9 +319,11 @@ impl Brokers {
     }
 }
 
-/// The next epoch: greater than any that a broker of the set has seen. With `accepts_loss`, it jumps to the
-/// next *generation* (block) of epochs. Only such a jump permits the other members to discard confirmed messages that
-/// the new master lacks.
+/// The next epoch: greater than any that a broker of the set has seen.
+///
+/// The number also tells the members whether they may discard confirmed messages that the new master lacks. Epochs are
+/// divided into ranges of equal size, called *generations*, and only a jump to a later generation permits that. With
+/// `accepts_loss`, the result is therefore the first epoch of the next generation.
 fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
     let newest = heartbeats.values().map(|heartbeat| heartbeat.newest_epoch);
     let newest = newest.fold(set.epoch, i64::max);

@@ -1,6 +1,16 @@
 //! Chooses the master of a broker set (the brokers that replicate one log), as a pure function of the state committed
 //! in Raft and the brokers' heartbeats. The leading name server calls it after each heartbeat. Each election begins a
 //! new, higher *epoch*. The maps are keyed by `brokerId`.
+//!
+//! The *in-sync set* holds the brokers that have received all acknowledged messages. When the master is lost, its
+//! successor is the first of these that is alive and electable:
+//!
+//! 1. The administrator's choice, if it is in sync and its log is *intact*: it has lost nothing in a power cut.
+//! 2. The in-sync broker with the most complete intact log, preferably one without recent failures.
+//! 3. If all in-sync brokers are alive but none is intact, the broker with the most complete log.
+//! 4. With `enableElectUncleanMaster`, the broker with the most complete log in any case.
+//!
+//! The last two are *unclean* elections, which may lose acknowledged messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -134,8 +144,10 @@ pub(super) fn decide(
             Decision::Wait
         };
     }
-    // Keep the present master unless it gives up or has timed out. `failed` is a master that is alive but did not
-    // assume its role in time. Its disk may be failing.
+    // Keep a master that is alive and reports the current epoch (`is_current`). Replace any other at once if it gives
+    // up, and otherwise only when its election is a full timeout ago, because a new master needs time to assume its
+    // role. A master that is alive but has not managed that is `failed`: its disk may be failing, so it is re-elected
+    // only as a last resort.
     let mut failed = None;
     if let Some(master) = set.master {
         let is_current = alive

@@ -2,8 +2,11 @@
 //!
 //! A name server that was once started alone has formed a Raft group of its own. If it is later configured with peers
 //! that already have a group, both groups would elect broker masters. From its own log it cannot tell this mistake from
-//! a legitimate expansion of one name server to three, so it asks its peers for their groups. Until they answer, it
-//! admits no broker that has taken part in another group's elections.
+//! a legitimate expansion of one name server to three. There are two defences:
+//!
+//! - It asks its peers for their groups, and stops if one of those takes precedence (`wait_until_superseded`).
+//! - The peers may be unreachable. So while its group is a minority (`is_minority_of`), it also refuses the heartbeats
+//!   of brokers that another group may have managed (`may_be_of_other_group`).
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,10 @@
 //! | a master whose disk is slow | asked to hand its role over to a slave |
 //! | a slave whose disk is slow | reported to its master, which drops it from the in-sync set if enough others remain |
 //!
+//! `update_health` evaluates each heartbeat, and decides on the handover. `replace_unhealthy_master` decides on the
+//! election, and `unhealthy_members` lists what is reported to the brokers. Any problem also counts as a *write
+//! failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for that member, and elections avoid it.
+//!
 //! A member counts as unhealthy only compared with healthy ones, because no failover helps if all have the same
 //! problem. A false positive loses no messages: each slave has promised the old master not to take over for a while (a
 //! lease), and the new master first waits for its promise to expire.
@@ -112,6 +116,8 @@ impl MemberHealth {
         if sample.stall_ms > STALL_MS {
             next.last_stall_at_ms = Some(now);
         }
+        // A master cannot tell whether its slaves are down or cannot reach it. So its isolation counts only while a
+        // slave that could take over sends heartbeats here.
         next.isolated_since_ms =
             (sample.is_isolated && has_successor).then(|| self.isolated_since_ms.unwrap_or(now));
         if next.is_isolated_too_long(now) {
@@ -191,8 +197,6 @@ impl Brokers {
             let address = report.broker_addr;
             tracing::warn!("the member of {name} at {address} is sick: {sickness}");
         }
-        // Treat any health problem as a write failure, so that elections avoid this member for
-        // `WRITE_FAILURE_PENALTY_MS`.
         broker.heartbeat.last_write_failure_ms = Some(now);
         // `record_write_failure` returns whether the member is master and another broker can replace it.
         broker.health.is_slow(now) && self.record_write_failure(report, set, now)

@@ -4,6 +4,13 @@
 //!
 //! Each election starts a new *epoch* of the set. A broker's *store* is the unique id of its data folder, which
 //! distinguishes two brokers that claim the same `brokerId`.
+//!
+//! The handler of a heartbeat calls these methods in order:
+//!
+//! 1. `hear` records the heartbeat. If another live store has the `brokerId`, `record_duplicate` decides whether the
+//!    sender gets an error or only has to wait, and the handling ends.
+//! 2. `should_step_down` and `record_write_failure` find reasons for a master to hand its role over.
+//! 3. `may_take_role` decides whether the answer tells the broker its role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +56,8 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
-    /// The state of the fast failure detector, for a broker with `quickFailover`.
+    /// The state of the fast failure detector, for a broker with `quickFailover`. `hear` clears it, and the handler
+    /// then sets it again with `watch`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
     /// The broker counts as lost after this time, unless it reports again.
@@ -57,6 +65,7 @@ pub(super) struct Broker {
     pub(super) member: Member,
     /// A master's proposal for the in-sync replicas: `(version of the list to replace, broker ids)`.
     pub(super) proposal: Option<(i64, BTreeSet<i64>)>,
+    /// Set once a second store has been refused under this broker's id and address.
     duplicate: Option<DuplicateStore>,
 }
 
@@ -233,8 +242,12 @@ impl Brokers {
             .members
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
-        // Detect a master whose store was rolled back: it reports an older epoch than it has reported before. It would
+        // A master's store may have been rolled back, for example to a disk snapshot from before its election. It would
         // lead the same epoch again with an old log, so it must wait for the next election.
+        //
+        // Its report then lacks the current epoch, but so does that of a broker that has only just been elected.
+        // `has_lost_role` tells them apart: it holds if the broker has no role now, and the recorded heartbeat, which
+        // keeps the highest epoch of earlier reports, shows that it once knew this epoch.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -245,8 +258,9 @@ impl Brokers {
         !is_other_store && !has_forgotten_election
     }
 
-    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether its store looks like a replacement, which only
-    /// has to wait until the former store times out.
+    /// Records a heartbeat that was [`Refused::Twice`]. Returns whether its store looks like a replacement: it has the
+    /// same address, and the former store has not reported since it appeared. It then only has to wait until the former
+    /// store times out.
     pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))

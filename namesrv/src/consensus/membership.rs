@@ -6,7 +6,15 @@
 //! exchange their identity and view of the group in a `Hello`.
 //!
 //! A *slot* (`ServerId`) is a name in the list, such as `n0`. At first, a member's Raft id is its slot's number. A name
-//! server that has lost its log returns to its slot under a new Raft id, as a new *incarnation*.
+//! server that has lost its log has also forgotten its votes, and could vote twice in a term under that id. So it
+//! returns as a new *incarnation*:
+//!
+//! 1. `check_slot` finds that the leader has another member in this slot, and `rejoin_reason` is set.
+//! 2. `renew_when_needed` begins an empty log under a new Raft id, and `run` ends.
+//! 3. Once the new incarnation runs, the leader sees its id in a `Hello`. `change_voters` adds it as a learner, waits
+//!    until it has copied the log, and makes it a voter in place of the old id.
+//!
+//! `hello.member(slot)` is a peer's Raft id, so a peer is a new incarnation if that differs from `slot.0`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -444,9 +452,9 @@ impl Consensus {
     /// On the leader: commits the changes that follow from the brokers' reports.
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
-        // If this group has at most half of the configured peers, the rest may have formed another group. Commit
-        // nothing if that one takes precedence: a master elected here would depose the one that it has elected. (With
-        // 0, `is_minority_of` considers only the configured peers.)
+        // `is_minority_of(0)` says that this Raft group has at most half of the configured peers. The rest may then
+        // have formed another group. Commit nothing if that one takes precedence: a master elected here would depose
+        // the one that it has elected.
         if commands.is_empty()
             || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
         {

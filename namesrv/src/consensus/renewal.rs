@@ -6,6 +6,10 @@
 //! random Raft id, an [incarnation](ServerId::new_incarnation) of the slot. The leader learns the new id from that
 //! server's [`Hello`] (its status message), replicates the log to it, and only then makes it a voter in place of the
 //! old id.
+//!
+//! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
+//! `has_lost_entries` each of its append requests. Their callers set `rejoin_reason`. That wakes `renew_when_needed`,
+//! after which the name server restarts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +41,9 @@ impl fmt::Display for RejoinReason {
 }
 
 impl Consensus {
-    /// Returns a reason to rejoin if the leader has a different member in this name server's slot.
+    /// Returns a reason to rejoin if the leader has a different member in this name server's slot. Members are compared
+    /// by Raft id and by `ServerIdentity`, a random id created with the log. So a name server that has lost its log
+    /// differs from its former self, even under the same Raft id.
     pub(super) fn check_slot(
         &self,
         local_membership: &StoredMembership<u64, ServerIdentity>,

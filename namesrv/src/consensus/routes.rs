@@ -1,8 +1,15 @@
 //! Detects when this name server's routes may be stale, or *in doubt*: right after a start, and while it is partitioned
 //! from its Raft group.
 //!
-//! The Raft state machine (`state_machine`) records the master and the in-sync brokers of each broker set (a master and its
-//! slaves). A `View` has the routes, built from the brokers' registrations at this name server.
+//! Routes (a `View`) are built from the brokers' registrations at this name server. The Raft state machine separately
+//! records the master and the in-sync brokers of each broker set (a master and its slaves). There are three cases:
+//!
+//! - After a start, an elected master has not registered yet (`has_masters_in`). Lookups then wait, for a limited time.
+//! - A name server with an empty Raft log lacks the queue lists of ordered topics that its peers have (`watch_orders`).
+//! - A name server without a Raft leader may have missed an election (`watch_sets`).
+//!
+//! In the last two cases, a client that asks for an affected route is disconnected, so that it asks another name
+//! server.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -34,7 +41,8 @@ impl Consensus {
         !self.sets_with_uncertain_master.load().is_empty()
     }
 
-    /// Whether other name servers may know a better route of this topic.
+    /// Whether other name servers may know a better route of this topic. While any set is in doubt, that holds for the
+    /// topics with queues there, and for unknown topics.
     pub(crate) fn is_route_in_doubt(&self, view: &View, topic: &str) -> bool {
         if self.lacks_order_configs.load(Ordering::Relaxed) {
             return true;
@@ -72,7 +80,7 @@ impl Consensus {
         std::future::pending().await
     }
 
-    /// Keeps `in_doubt` up to date. Never returns.
+    /// Keeps `sets_with_uncertain_master` up to date. Never returns.
     ///
     /// Without a Raft leader, this name server learns of no elections. A set's route is still safe while all its
     /// in-sync brokers send heartbeats here. If one is silent, the set is in doubt: either its master, which needs

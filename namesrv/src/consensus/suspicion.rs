@@ -2,8 +2,10 @@
 //! if the brokers have `quickFailover` on. A master is *suspected* after a short gap in its heartbeats ("reports"), or
 //! when its connection closes, and is then replaced before the normal heartbeat timeout.
 //!
-//! A false suspicion is safe. As a slave, the new master has granted the old one a lease, and it waits for that lease
-//! to expire before it takes over. The old master cannot acknowledge sends once that slave stops replicating from it.
+//! A false suspicion cannot lead to two masters that both acknowledge sends. The old master needs the confirmation of
+//! every in-sync slave, including its successor, which stops replicating when it is elected. Each confirmation also
+//! grants a *lease*: the slave's promise not to become master for a certain time. The successor waits for that time to
+//! pass before it takes over.
 
 use std::collections::BTreeMap;
 
@@ -72,9 +74,11 @@ impl Brokers {
             .any(|broker| broker.failover_watch.is_some())
     }
 
-    /// Whether a broker has been silent or disconnected for too long. Only the time from `awake_since_ms` to
-    /// `last_report_ms` counts, in which this name server received heartbeats without a long gap. So its own stall
-    /// raises no suspicion.
+    /// Whether a broker has been silent or disconnected for too long.
+    ///
+    /// If this name server is itself stalled or cut off, all brokers seem silent. So silence counts only while
+    /// heartbeats of other brokers arrive: from `awake_since_ms`, the end of the last gap longer than
+    /// `MAX_HEARTBEAT_GAP_MS`, to `last_report_ms`, the latest heartbeat of any broker.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
         let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.failover_watch.is_some_and(|watch| {
@@ -123,8 +127,8 @@ impl Brokers {
         let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // Besides a successor, there is a slave with a slow disk. Such a slave is outside the in-sync set, but keeps
-        // replicating and rejoins when needed, so it counts as a replica for the new master.
+        // The new master needs a slave, normally a second member of the new in-sync set. A slave with a slow disk will
+        // do too: it is kept outside that set, but goes on replicating, and rejoins when needed.
         let has_standby =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
         let others = others
