@@ -1,6 +1,13 @@
-//! The name server's access control (`aclEnable`). Requests that change something must be signed by an admin account;
-//! registrations may also be signed by one of `brokerAccessKeys`. Only admin accounts may read a catalog (a cluster's
-//! shared settings). Any other code that is in neither `PUBLIC_CODES` nor `MUTATING_CODES` is not served.
+//! The name server's access control. With `aclEnable`, the request code decides who is served:
+//!
+//! * `PUBLIC_CODES`: anybody.
+//! * `MUTATING_CODES`: admin accounts and, for the `BROKER_CODES` among them, also the accounts in `brokerAccessKeys`.
+//! * Requests that read or change a catalog (a cluster's shared settings): admin accounts. These go through
+//!   `check_catalog_access` instead of `check_access`.
+//! * Any other code: nobody.
+//!
+//! Without `aclEnable`, the name server may be relying on a firewall. A *gateway*, the proxy's port that relays
+//! requests, bypasses that firewall. So its clients get only `PUBLIC_CODES`, unless the brokers admit anybody too.
 
 use std::sync::Arc;
 
