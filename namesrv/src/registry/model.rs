@@ -1,6 +1,9 @@
 //! Property test of the name server's registry of brokers and routes against a simple model. The model keeps plain
 //! tables, changes them as `RouteInfoManager` of RocketMQ 4.9.8 does, and computes every answer anew. After each random
 //! event both must answer the same, and the registry's invariants must hold.
+//!
+//! A broker name stands for a master (id 0) and its slaves, each with its own address. A *data version* identifies the
+//! state of a broker's topic table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -171,11 +174,14 @@ impl Model {
                     .entry((*broker).into())
                     .or_insert_with(new_broker)
                     .1;
+                // The address may have changed its id, as a promoted slave does. Drop its old entry.
                 addrs.retain(|other_id, address| other_id == id || address != addr);
                 is_first_registration |= addrs.insert(*id, (*addr).into()).is_none();
                 let mut version = version(*number);
                 let known_version = self.live.get(*addr).map(|live| live.1);
                 let has_changed = is_first_registration || known_version != Some(version);
+                // Only a master's topics go into the routes. Without a change, existing entries stay, so that a
+                // repeated registration does not undo a `Wipe`.
                 if *id == 0 {
                     for (name, config) in topics {
                         let queue = QueueData {
@@ -207,11 +213,13 @@ impl Model {
                     Some(list) if list.is_empty() => _ = self.filter_servers.remove(*addr),
                     Some(list) => _ = self.filter_servers.insert((*addr).into(), list.clone()),
                 }
+                // A slave is told its master's address, if that master is alive.
                 let master = self.brokers[*broker].1.get(&0).cloned();
                 let master = master.filter(|address| *id != 0 && self.live.contains_key(address));
                 return Some((master, false));
             }
             Event::Unregister { addr, connection } => {
+                // Ignore a late request from an old connection if the broker has registered again since.
                 let has_newer_connection = self
                     .live
                     .get(*addr)
@@ -226,6 +234,7 @@ impl Model {
             } => {
                 let live = self.live.get_mut(*addr);
                 let changed = live.as_ref().is_none_or(|live| live.1 != version(*number));
+                // A query with the current version also counts as a heartbeat.
                 if let Some(live) = live.filter(|_| !changed) {
                     live.0 = self.now;
                 }
@@ -279,6 +288,8 @@ impl Model {
         self.topics.retain(|_, brokers| !brokers.is_empty());
     }
 
+    /// Sets the permission of each of a broker's topics to `change` of the registered permission, not of the current
+    /// one.
     fn set_perm(&mut self, broker: &str, change: impl Fn(i32) -> i32) {
         for (topic, brokers) in &mut self.topics {
             if let Some(queue) = brokers.get_mut(broker) {
