@@ -143,7 +143,14 @@ fn put_int(out: &mut BytesMut, number: i32) {
     out.put_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Writes `extFields`. The closing quote of a value is written together with what follows.
+/// Writes `extFields`. To save writes, a value's closing quote is written together with what follows. For example, two
+/// fields are made of these pieces:
+///
+/// 1. `,"extFields":{"` (`opening`), `a":"` and the first value.
+/// 2. `","b":"` (`JSON_SEPARATOR` and the name) and the second value.
+/// 3. `"}`, from `close`.
+///
+/// Without fields, nothing is written.
 struct JsonSink<'o> {
     out: &'o mut BytesMut,
     /// What the first field begins with.
@@ -200,12 +207,14 @@ impl FieldSink for JsonSink<'_> {
         put_escaped(self.out, value);
     }
 
+    /// As `put`, with a pre-encoded name.
     #[inline]
     fn put_named(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
         put_escaped(self.out, value);
     }
 
+    /// As `put_named`, for a value that needs no escaping.
     #[inline]
     fn put_plain(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
@@ -265,8 +274,8 @@ impl EncodedFields {
 
 impl FieldSink for EncodedFields {
     fn put(&mut self, key: &str, value: &str) {
-        // Encode the field both ways. The sink that later copies these bytes adds the JSON opening or the binary block
-        // length.
+        // The header's encoding is not known yet, so encode the field both ways. These temporary sinks are neither
+        // opened nor closed: the sink that later copies the bytes adds the JSON opening or the binary block length.
         let mut json = JsonSink {
             out: &mut self.json,
             opening: b"",

@@ -1,9 +1,18 @@
 //! The name servers' protocol for the catalog, the settings that all broker sets of a cluster share. At this level a
 //! catalog is a versioned map of opaque values, with compare-and-set. Codes 31100 to 31103.
 //!
-//! A broker *set* is a master and its slaves; its master follows the catalog by long polling. The *leader* is the name
-//! server that leads their Raft group. A catalog is created by *staging* a draft and then publishing it. In `body!`,
-//! each field is followed by its JSON name.
+//! A broker *set* is a master and its slaves. The *leader* is the name server that leads the name servers' Raft group.
+//! The four requests, each with its body and its answer:
+//!
+//! - `Staging` → `Version` creates a catalog. A catalog may be larger than one request, so it is uploaded as a draft in
+//!   several steps, and then published.
+//! - `Proposal` → `Version` changes entries, provided that nobody has changed them since the sender read them.
+//! - `Read` → `Update` fetches the catalog or its latest changes. Each master repeats it as a long poll, and reports in
+//!   it how far its set has applied the catalog (`Progress`).
+//! - `StatusQuery` → `Status` returns those reports, and can wait until given sets have caught up.
+//!
+//! In `body!`, each field is followed by its JSON name. `Standard` means standard JSON rather than RocketMQ's Fastjson
+//! dialect, and `large` raises the size limit for reading.
 //!
 //! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
 

@@ -1,5 +1,9 @@
-//! Counts the signs of a mistake in a SQL message filter over a sequence of messages: type mismatches, and properties
-//! or body fields that are never found.
+//! Counts the signs of a mistake in a SQL message filter over a sequence of messages. One sign is a *mismatch*, a value
+//! of the wrong type: the filter is `$.price > 100`, but the message's price is a text. The other is a property or body
+//! field that no message has, and that may be misspelt.
+//!
+//! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
+//! `finish_message`. `report` returns the likely mistakes so far, and `never_found` the names that may be merely rare.
 
 use super::find::{PropertyLookup, PropertyNames};
 use super::mismatch::{Expected, Mismatch, Subject};

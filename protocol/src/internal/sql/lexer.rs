@@ -8,7 +8,7 @@ use super::paths::Step;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     /// A consumer's SQL92 subscription, exactly as in RocketMQ. It refers only to message properties, and its numbers
-    /// are Java's `int`, `parse_long` and `parse_double`.
+    /// are Java's `int`, `long` and `double`.
     Subscription,
     /// mini-MQ's extension, used by `--where`. It may also refer to paths into a JSON body, and its numbers are exact
     /// decimals.
