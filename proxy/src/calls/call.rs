@@ -1,9 +1,10 @@
 //! `Call`: the context of one gRPC call to the proxy. It has the client's identity and deadline, sends requests to
 //! brokers on the client's behalf, and looks up topic routes.
 //!
-//! A client's *slot* is its registration on one connection. At first the slot lives only while the client has calls in
-//! progress. Once a broker has accepted a request that needs a permission, the client is *admitted*, and its slot is
-//! kept between calls.
+//! The proxy passes a client's credentials on with each request, and learns from the brokers' answers whether they are
+//! valid. That decides how long it keeps the client's *slot*, its registration on one connection. At first the slot
+//! lives only while the client has calls in progress. Once a broker has accepted a request that needs a permission, the
+//! client is *admitted*: its slot is kept between calls, and is revoked if the client's account loses a right.
 //!
 //! A *suspect* broker has failed recently, and is avoided where there is a choice.
 
@@ -173,8 +174,9 @@ impl Call {
         }
     }
 
-    /// Records whether the broker has accepted the client's credentials, and marks the broker as suspect after a
-    /// transient failure.
+    /// Draws conclusions from a broker's answer. A success proves the client's credentials, and admits the client if
+    /// the request needed a permission. The first such broker is remembered, since other brokers may have other
+    /// accounts. A transient failure marks the broker as suspect, unless a stale route explains it.
     fn record_result(&self, address: &Arc<str>, needs_permission: bool, result: &Result<Command>) {
         if let Some(slot) = &self.slot {
             match result {

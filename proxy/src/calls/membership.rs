@@ -4,6 +4,12 @@
 //!
 //! To *describe* is to send `DESCRIBE_FOR_SDK`, for which a broker checks the client's rights and returns the settings
 //! of a topic and a group.
+//!
+//! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes it, and records it in
+//!    `session.member.activity`, the proxy's state of that client.
+//! 2. `send_heartbeat` reports that state to the masters of all the client's topics. A producer is reported as a member
+//!    of one producer group for each topic, named after the topic. Brokers send transaction checks to that group.
+//! 3. `terminate` unregisters the client from its groups, and clears the state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -158,7 +164,8 @@ impl Call {
         self.call_broker(address, request).await
     }
 
-    /// The route and description of a topic, which is created if necessary.
+    /// The route and description of a topic, which is created if necessary. A consumer passes its group and filter, so
+    /// that the broker checks these too. Transient failures are retried while the call has time left.
     pub(crate) async fn describe(
         &self,
         topic: &str,
@@ -247,7 +254,8 @@ impl Call {
         ))
     }
 
-    /// Registers the client as a producer of `topic` if necessary, and returns the topic's rules for sends.
+    /// Registers the client as a producer of `topic` if necessary, and returns the topic's rules for sends. `topic` is
+    /// the name at the brokers, and `requested_name` the client's name for it, which may lack the namespace.
     pub(crate) async fn ensure_publishing(
         &self,
         topic: &str,
@@ -311,7 +319,8 @@ impl Call {
         }
     }
 
-    /// Records the client's subscription. Returns whether it is new or its filter has changed.
+    /// Records the client's subscription. Returns whether it is new or its filter has changed. Unlike
+    /// `ensure_publishing`, this sends no heartbeat.
     pub(crate) async fn ensure_subscribed(
         &self,
         group: &str,
@@ -354,8 +363,7 @@ impl Call {
         Ok(true)
     }
 
-    /// Builds the client's heartbeat for brokers. A producer joins one producer group for each topic, named after the
-    /// topic. Brokers send transaction checks to that group.
+    /// Builds the client's heartbeat for brokers from its recorded topics.
     pub(crate) fn heartbeat_data(&self) -> HeartbeatData {
         let member = &self.session.member;
         let activity = member.activity.lock();
@@ -446,6 +454,7 @@ impl Call {
     /// Sends a heartbeat to the masters of the client's topics. Only an authorization failure is an error: an
     /// unreachable broker gets the next heartbeat.
     pub(crate) async fn send_heartbeat(&self) -> Result<()> {
+        // Wake the task that watches the client's rights at the brokers, so that it covers the current topics.
         self.session.member.topics_changed.notify_waiters();
         ignore_unless_unauthorized(
             self.heartbeat_at(self.masters().await.iter(), &self.heartbeat_data())
@@ -480,8 +489,8 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
         )
         .await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
+        // Ask a single master, preferring one that has not failed recently.
         let master = masters
-            // Ask a single master, preferring one that has not failed recently.
             .iter()
             .min_by_key(|address| routes.is_suspect(address));
         ignore_unless_unauthorized(call.heartbeat_at(master.into_iter(), &data).await)?;

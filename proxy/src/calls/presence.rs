@@ -1,9 +1,12 @@
-//! Keeps brokers informed about a gRPC client whose calls a load balancer spreads over several proxies.
+//! Keeps brokers informed about a gRPC client whose calls a load balancer spreads over several proxies. The client has
+//! one long-lived `Telemetry` stream, over which it sends its settings and gets the brokers' requests. Its other calls,
+//! including heartbeats, may reach a proxy without that stream. This causes two problems:
 //!
-//! Brokers keep a push consumer's in-flight messages invisible only while they know that it is alive. The proxy that
-//! gets its heartbeat or termination may not know all of its topics, and so broadcasts these to all masters.
-//!
-//! Transaction checks reach a producer over its `Telemetry` stream, so brokers must learn which proxy has that stream.
+//! - Brokers keep a push consumer's in-flight messages invisible only while they know that it is alive. The regular
+//!   heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some of them.
+//!   So `broadcast_heartbeat` and `broadcast_termination` notify all other masters.
+//! - A transaction check can reach a producer only through the proxy that has its stream, which may get none of its
+//!   heartbeats. So that proxy sends heartbeats for the producer by itself (`announce_stream`).
 
 use std::convert::Infallible;
 
@@ -26,6 +29,7 @@ impl Call {
         else {
             return;
         };
+        // If this proxy knows the client as a consumer, the regular request covers the masters of its known topics.
         if self.session.member.activity.lock().group.is_some() {
             let topic_masters = self.masters().await;
             masters.retain(|address| !topic_masters.contains(address));
@@ -40,7 +44,7 @@ impl Call {
         .await;
     }
 
-    /// Forwards a push consumer's heartbeat to the masters that the regular heartbeat does not reach.
+    /// Tells the masters that the regular heartbeat does not reach that a push consumer is alive.
     pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
         // If the client's `Telemetry` stream is at this proxy, its settings have listed all topics.
@@ -51,6 +55,7 @@ impl Call {
         {
             return;
         }
+        // Without groups, the heartbeat registers nothing. A broker only records that the client is alive.
         let data = HeartbeatData {
             client_id: member.identity.client_id.clone(),
             consumer_data_set: Vec::new(),
@@ -60,8 +65,9 @@ impl Call {
             .await;
     }
 
-    /// Sends a producer's heartbeat in the background, which tells brokers whether this proxy can deliver transaction
-    /// checks to it.
+    /// If the client publishes to any topic, sends a heartbeat for it in the background. Every heartbeat tells the
+    /// brokers whether this proxy has the client's stream, so this is called when the stream is set up and when it
+    /// ends.
     pub(crate) fn announce_stream(&self) {
         if !self.session.member.activity.lock().published.is_empty() {
             let call = self
@@ -71,7 +77,7 @@ impl Call {
         }
     }
 
-    /// Repeats `announce_stream` forever, because the producer's own heartbeats may all go to other proxies.
+    /// Repeats `announce_stream` periodically. The stream's task polls this until the stream ends.
     pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
         loop {
             sleep(self.context.timings.ping).await;

@@ -5,6 +5,13 @@
 //! A popped message is hidden from other consumers for its *invisible time*, and is redelivered unless it is
 //! acknowledged by then. For the SDKs' push consumers the broker extends that time automatically; simple consumers
 //! choose it themselves.
+//!
+//! `wait_for_messages` polls the brokers until one returns a `ReceivedBatch`, which is responsible for its messages
+//! from then on:
+//!
+//! 1. `encode` builds the response, moving the messages from `records` to `encoded`.
+//! 2. Once HTTP/2 has taken the response's last part, `mark_delivered` clears `encoded` and tells the broker.
+//! 3. When the batch is dropped, the messages still in either list are *released*: made visible again at once.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -259,6 +266,7 @@ async fn wait_for_messages(
             brokers.retain(is_healthy);
         }
         let mut refusal = None;
+        // Whether a broker has answered "no messages" in this round, as opposed to failing.
         let mut has_empty_answer = false;
         for broker in brokers {
             if terminations() != initial_terminations {

@@ -1,6 +1,11 @@
-//! Detects that a gRPC client has lost an access right. The proxy has no ACL of its own, so it keeps a long-polling
-//! heartbeat open at each of the client's brokers. If a broker refuses that heartbeat, the client's slot (its
-//! registration on a proxy connection) is revoked.
+//! Detects that a gRPC client has lost an access right. The proxy has no ACL of its own: only brokers check rights.
+//!
+//! A client's *slot* on a proxy connection keeps its session alive. At first the slot lasts only as long as the
+//! client's calls. Once a broker has allowed a call, the client is *admitted*, and the slot stays between calls. It
+//! must not outlast the client's rights, even if the client makes no further call that a broker could refuse.
+//!
+//! So the proxy keeps a *watch* open at each of the client's brokers: a heartbeat on behalf of the client, which the
+//! broker holds like a long poll. If a broker refuses it as unauthorized, the slot is revoked.
 
 use std::sync::Arc;
 

@@ -251,8 +251,19 @@ fn validate(
     })
 }
 
-/// Retries until a broker has stored the messages, or the call's deadline passes. Returns that broker's name and its
-/// answer.
+/// Retries until a broker has stored the messages, the failure is permanent, or the call's deadline is near. Returns
+/// that broker's name and its answer.
+///
+/// Where an attempt goes depends on the first case that applies:
+///
+/// 1. A message of a FIFO message group goes to that group's fixed queue, to keep the order.
+/// 2. For a topic with deduplication, the message's id selects the broker set, because a set recognises only duplicates
+///    of what it has stored itself.
+/// 3. Other messages go round-robin. After `Retry::Elsewhere` (the broker has refused and stored nothing), another
+///    broker is tried at once.
+///
+/// After `Retry::OutcomeUnknown` the messages may have been stored. They are still sent again, except for a
+/// transactional message to a topic without deduplication.
 async fn send_with_retries(
     call: &Call,
     topic: &str,

@@ -231,8 +231,14 @@ pub(crate) async fn acknowledge(
     Ok(AckMessageResponse { status, entries })
 }
 
-/// Handles `ChangeInvisibleDuration`. The receipt handle does not change. It is returned even on failure, because most
-/// SDKs always overwrite their handle with the one in the response.
+/// Handles `ChangeInvisibleDuration`, which SDKs use for three purposes:
+///
+/// - With `suspend`, to give the message back without counting an attempt.
+/// - In most push consumers, to report that the handler has failed. The duration is then the retry delay.
+/// - Otherwise, to get more time for the message.
+///
+/// The receipt handle does not change. It is returned even on failure, because most SDKs always overwrite their handle
+/// with the one in the response.
 pub(crate) async fn change_invisible_duration(
     call: &Call,
     request: ChangeInvisibleDurationRequest,

@@ -1,6 +1,11 @@
 //! The proxy's gateway relays clients of RocketMQ's remoting protocol to the servers. `Upstream` is its connection to
 //! one broker or filter server on behalf of one client. It connects on demand, queues requests meanwhile, and tracks
 //! the requests in flight, so that they can be answered with an error if the connection ends.
+//!
+//! It has no task of its own: the client's relay adds requests with `push`, and does the I/O by calling `poll`. The
+//! `Target` may be a role, such as "the master", so successive connections can lead to different servers. A working
+//! connection is *retired* (drained and closed) when the target moves, or to end its long polls when the gateway shuts
+//! down.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -131,8 +136,8 @@ impl Upstream {
         }
     }
 
-    /// Retires the connection if it has long polls. Closing is the only way to cancel them, and the server would
-    /// otherwise still deliver messages to them.
+    /// Called during shutdown. Retires the connection if it has long polls. Closing is the only way to cancel them, and
+    /// the server would otherwise still deliver messages to them.
     pub(super) fn end_long_polls(&mut self) {
         if self
             .in_flight
@@ -150,8 +155,9 @@ impl Upstream {
         };
     }
 
-    /// Moves frames in both directions. When the connection ends, the caller must call `refuse_in_flight` or reset the
-    /// client's connection.
+    /// Connects if requests are queued, writes to the server, and appends the server's frames to `to_client`. Returns
+    /// `Ready` only when a connection has ended. The caller must then call `refuse_in_flight`, after which this
+    /// upstream can connect again, or reset the client's connection, as it does when a selected server is lost.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,

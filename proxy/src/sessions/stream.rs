@@ -21,16 +21,18 @@ pub(crate) struct TelemetrySender {
 }
 
 impl TelemetrySender {
-    /// Sends a command. While the memory limit is reached, first waits for room, checking every `poll_interval`. The
-    /// caller does not read from the client's stream during that wait.
+    /// Sends a command. If clients have left too many response bytes unread, on this connection or in the whole proxy,
+    /// first waits for room, checking every `poll_interval`. The caller does not read from the client's stream during
+    /// that wait.
+    ///
+    /// A stream's first command does not wait if it is small.
     pub(crate) async fn send(
         &self,
         command: &TelemetryCommand,
         is_first_on_stream: bool,
         poll_interval: Duration,
     ) {
-        // Every command must wait for room, except a stream's first if it is small: `check_room_for` always accepts a
-        // small length.
+        // `check_room_for` fails only if the command is large and there is no room. `has_room` ignores the size.
         if !is_first_on_stream
             || self
                 .responses

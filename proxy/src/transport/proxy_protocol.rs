@@ -28,7 +28,7 @@ pub(crate) async fn read_client_address(
     timeout: Duration,
 ) -> io::Result<Option<SocketAddr>> {
     let read = async {
-        // Three bytes are needed to distinguish `V2_COMMAND_PROXY` from `PRI`, the start of an HTTP/2 connection.
+        // Three bytes are needed to distinguish the text "PROXY" from "PRI", the start of an HTTP/2 connection.
         let mut first = [0; 3];
         if stream.peek(&mut first).await.unwrap_or(0) == 0 {
             return Ok(None);
