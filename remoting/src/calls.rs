@@ -1,9 +1,14 @@
 //! The table of in-flight calls on one connection: outgoing requests that await their answer. An answer is matched to
 //! its call by the *opaque*, RocketMQ's correlation id.
 //!
-//! A call ends with its answer, at its deadline, or when the connection closes. A connection has one timer, set to the
-//! earliest deadline; when it fires, all waiting calls are scanned for the next deadline. This module also detects a
-//! dead peer, which has stopped sending altogether.
+//! A caller adds a call with `begin`, and removes it with `poll` once it has ended, or with `forget`. The connection
+//! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`). It
+//! has one timer, set to the earliest deadline; when that fires, all waiting calls are scanned for the next deadline.
+//!
+//! This module also detects a dead peer. Silence alone does not prove one, since the peer may have nothing to answer
+//! yet. Nor does a timeout, since one request may just be slow. So a peer is dead only if a call has timed out and
+//! nothing at all has arrived for a given time. Idle time does not count: if the last bytes came at 0 s and the next
+//! call began at 60 s, the silence is measured from 60 s.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};

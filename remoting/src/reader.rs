@@ -1,6 +1,12 @@
 //! The read buffer of a connection. Splits the received bytes into frames without copying, and adapts the buffer's size
 //! to the traffic. Memory for partly received frames is charged to a budget that all connections share.
 //!
+//! The owner of the socket runs this loop:
+//!
+//! 1. Take frames with `next_frame`, until it returns `None`.
+//! 2. Read from the socket into the buffer that `prepare_read` returns.
+//! 3. Call `record_read` if bytes have arrived, or `shrink_when_idle` if the read would block.
+//!
 //! Buffers normally come from a pool, in a few *size classes*; a higher class is a larger buffer.
 
 use std::sync::Arc;
@@ -94,6 +100,7 @@ impl Reader {
         }
     }
 
+    /// Moves a frame that is too large for the pool into a buffer of its own, and charges that to the budget.
     fn grow_to(&mut self, capacity: usize) -> Result<(), BudgetExhausted> {
         // The smaller buffer is freed when the larger one replaces it, so only the difference counts.
         let extra_bytes = capacity - self.reserved.min(capacity);

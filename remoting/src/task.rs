@@ -2,6 +2,15 @@
 //! bytes into frames, passes requests to the service and answers to the waiting calls (this side's requests), and then
 //! writes all output in one system call. Other tasks queue frames in the connection's *outbox*.
 //!
+//! The service is called in this order for each read:
+//!
+//! 1. `begin_of_read`.
+//! 2. For each request, `take_frame` with its raw bytes, and `request` with the parsed command if the service did not
+//!    take them. The service may answer at once, or collect the requests.
+//! 3. `end_of_read`, in which it processes the collected requests as a batch.
+//! 4. `answers_written`, once the output was offered to the socket, for work that the peer need not wait for. This is
+//!    also called after writes without a read.
+//!
 //! Two memory *budgets* are shared by all connections: one for unwritten output, and one for partly received frames.
 
 use std::any::Any;
@@ -295,6 +304,7 @@ impl Io {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+            // Other tasks set `notified` when they have queued frames or closed the connection.
             let notified = shared.notified.swap(false, Ordering::AcqRel);
             if notified {
                 if connection.is_closed() {
