@@ -3,6 +3,13 @@
 //!
 //! There are two kinds of access control: *accounts* in an ACL file (`aclEnable`, as in RocketMQ 4), and *users*
 //! (`authenticationEnabled`, ACL 2.0).
+//!
+//! Name servers with access control accept only brokers that have suitable credentials, so they cannot always get it:
+//!
+//! 1. `Security::of` enables it if the brokers sign as an admin account of the ACL file. Otherwise the name servers
+//!    stay open, which `warning` reports.
+//! 2. If the name servers are to store passwords, they must not stay open. `protect_name_servers` is then called too.
+//!    It also accepts brokers that sign as a user, and turns a remaining warning into an error.
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};

@@ -109,8 +109,7 @@ impl Cluster {
     ///   broker knows it. After 3 s it logs a warning and returns.
     /// * A broker starts with the settings of the builder: what `updateBrokerConfig` changed is gone.
     /// * The other roles reconnect to a restarted broker by themselves, which takes some seconds. Until then routes
-    ///   lack
-    ///   its filter servers, a master lacks its slaves, and brokers that elect their master may have none.
+    ///   lack its filter servers, a master lacks its slaves, and brokers that elect their master may have none.
     ///
     /// # Errors
     /// If the cluster has no such role, or the role does not start.
