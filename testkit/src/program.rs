@@ -74,7 +74,7 @@ impl Program {
         &self.address
     }
 
-    /// Waits for a line that contains `words` in the standard output since the latest start, and returns it. Panics at
+    /// Waits for a line that contains `text` in the standard output since the latest start, and returns it. Panics at
     /// once if the process exits without printing one.
     pub fn wait_for_line(&mut self, text: &str) -> String {
         OUTPUT_TIMEOUT.until(text, || {
@@ -88,7 +88,7 @@ impl Program {
         })
     }
 
-    /// Waits until the standard output or standard error contains `words`.
+    /// Waits until the standard output or standard error contains `text`.
     #[track_caller]
     pub fn wait_for_output(&self, text: &str) {
         OUTPUT_TIMEOUT.until(text, || {
