@@ -117,9 +117,11 @@ fn standalone_master(
         peers: &RemotePeers(client.clone()),
         progress: &mut |_| {},
     };
+    // This broker listens on no ports.
+    let (identity, local_identity) = Handle::current().block_on(identity(&settings, 0, 0))?;
     let parts = Parts {
-        // This broker listens on no ports.
-        identity: Handle::current().block_on(identity(&settings, 0, 0))?,
+        identity,
+        local_identity,
         clock: environment.clock.clone(),
         timings: environment.timings,
         started_ms: environment.clock.now_ms(),

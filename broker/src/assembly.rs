@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
+use crate::base::{Identity, LocalIdentity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
 use crate::catalog::{Catalog, KeyOverlay};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::{BrokerConfig, WhenAlone};
@@ -56,6 +56,7 @@ use crate::waiting::Waiting;
 pub(crate) struct Parts {
     pub(crate) config: Config<BrokerConfig>,
     pub(crate) identity: Identity,
+    pub(crate) local_identity: LocalIdentity,
     pub(crate) clock: Clock,
     pub(crate) timings: Timings,
     pub(crate) started_ms: i64,
@@ -94,6 +95,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let Parts {
         config,
         identity,
+        local_identity,
         clock,
         timings,
         started_ms,
@@ -115,6 +117,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     );
     let config_snapshot = config.to_arc();
     let identity = Arc::new(identity);
+    let local_identity = Arc::new(local_identity);
     let account = account_of(&config_snapshot);
     let stopping = CancellationToken::new();
     let start_again = CancellationToken::new();
@@ -277,7 +280,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         users: ReplicatedUsers::open(access.as_ref(), &log, &config_snapshot),
     });
     let registrar = service!(Registrar {
-        uses [config, identity, clock, log, topics, filter_servers, registration, role, master,
+        uses [config, identity, local_identity, clock, log, topics, filter_servers, registration, role, master,
             peers, client, settings_changed, stopping, tasks],
         starts_empty [registering],
         started_ms,
@@ -302,6 +305,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
             receives, replication, registrar, catalog],
         starts_empty [notices, has_worked, scrub, lag_history],
         identity: Identity::clone(&identity),
+        local_identity,
         registered_filters: tables.filters.clone(),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(config_snapshot.admin_concurrency)),

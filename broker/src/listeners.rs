@@ -11,7 +11,7 @@ use minimq_common::memory;
 use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
 use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
 
-use crate::base::{Identity, StartError, bracketed, name_servers_of};
+use crate::base::{Identity, LocalIdentity, StartError, bracketed, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::requests::BrokerService;
 use crate::services::Broker;
@@ -89,7 +89,7 @@ pub(crate) async fn identity(
     settings: &BrokerConfig,
     port: u16,
     ha_port: u16,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, LocalIdentity), StartError> {
     let host = settings
         .broker
         .broker_ip1
@@ -113,16 +113,19 @@ pub(crate) async fn identity(
         _ => own_ip_towards(&[vec![address.clone()], name_servers_of(settings)].concat()).await,
     };
     let ha_host = settings.broker.broker_ip2.clone().unwrap_or(host);
-    Ok(Identity {
+    let identity = Identity {
         cluster: settings.broker.broker_cluster_name.clone(),
         name: settings.broker.broker_name.clone(),
         id: settings.broker.broker_id,
         address,
         store_host: SocketAddr::new(store_ip, port),
-        resolved_ip: resolved.ip(),
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
+    };
+    let local_identity = LocalIdentity {
+        resolved_ip: resolved.ip(),
         fingerprint: fingerprint(&settings.store.store_path_root_dir),
-    })
+    };
+    Ok((identity, local_identity))
 }
 
 /// A hash of this machine and this store folder. Clients get it from the name servers, and use it to check that an

@@ -34,7 +34,7 @@ impl LocalBrokers {
         entries.push(Entry {
             config: running.broker.config.clone(),
             listener: PipeListener::of(running.server()),
-            source_ip: source_ip(identity.resolved_ip),
+            source_ip: source_ip(running.broker.local_identity.resolved_ip),
             _redirects: register_redirects(running),
             identity,
         });
@@ -62,7 +62,10 @@ fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
     // Access rules may grant extra rights to loopback. So with access control, redirected connections prefer the
     // broker's advertised IP.
-    let acl_ip = broker.access.is_some().then_some(identity.resolved_ip);
+    let acl_ip = broker
+        .access
+        .is_some()
+        .then_some(broker.local_identity.resolved_ip);
     let ha_address = identity.ha_address.clone();
     let mut ports = vec![LocalServer::register(listening, acl_ip, move |address| {
         address == identity.address || address == identity.address_in_routes(&config.get())

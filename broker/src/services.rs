@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerPermits, Timings};
+use crate::base::{Identity, LocalIdentity, PeerPermits, Timings};
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
 use crate::config::BrokerConfig;
@@ -51,6 +51,7 @@ pub struct Broker {
     /// Names and addresses of this broker.
     #[doc(hidden)]
     pub identity: Identity,
+    pub(crate) local_identity: Arc<LocalIdentity>,
     /// Wall clock.
     #[doc(hidden)]
     pub clock: Clock,

@@ -149,12 +149,13 @@ impl Broker {
         // Choose the addresses and build the services.
         let listeners = Listeners::bind(&settings, port)?;
         let (ha_port, replication_listener) = ha::port::listen(&settings, listeners.port);
-        let identity = identity(&settings, listeners.port, ha_port).await?;
+        let (identity, local_identity) = identity(&settings, listeners.port, ha_port).await?;
         let parts = Parts {
             client: client_of(&settings)?,
             started_ms: now_ms,
             config,
             identity,
+            local_identity,
             clock,
             timings,
             delay_levels,

@@ -21,10 +21,15 @@ pub struct Identity {
     pub address: String,
     /// The broker address that is written into each stored message.
     pub store_host: SocketAddr,
-    /// The IP address to which the host of `address` resolves on this machine.
-    pub(crate) resolved_ip: IpAddr,
     /// The address from which slaves replicate the commit log.
     pub ha_address: String,
+}
+
+/// What identifies this broker on its machine. Programs may construct an [`Identity`], so that struct cannot gain fields.
+#[derive(Debug)]
+pub(crate) struct LocalIdentity {
+    /// The IP address to which the host of `Identity::address` resolves on this machine.
+    pub(crate) resolved_ip: IpAddr,
     /// Distinguishes this broker from others with the same names and address. A hash of the machine and the store's
     /// folder.
     pub(crate) fingerprint: String,

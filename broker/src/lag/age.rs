@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Measurement;
 use crate::consume::positions::Backlog;
 use crate::selector::PullFilter;
-use crate::selector::stored_bits::PullMatcher;
+use crate::selector::PullMatcher;
 use crate::services::Broker;
 
 /// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.

@@ -37,8 +37,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, PeerError, Peers, RegistrationAnswer, RegistrationExtras, Target, Timings,
-    in_thread, name_servers_of,
+    Call, Identity, LocalIdentity, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
+    Target, Timings, in_thread, name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -70,6 +70,7 @@ struct EncodedRegistration {
 pub(crate) struct Registrar {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
+    pub(crate) local_identity: Arc<LocalIdentity>,
     pub(crate) clock: Clock,
     pub(crate) started_ms: i64,
     pub(crate) timings: Timings,
@@ -448,7 +449,7 @@ impl Registrar {
             (self.role.uses_elections() && header.broker_id == 0).then(|| self.role.epoch());
         let config = self.config.get();
         let extras = RegistrationExtras {
-            fingerprint: &identity.fingerprint,
+            fingerprint: &self.local_identity.fingerprint,
             master_epoch,
             master_address: config.store.master_address.as_deref(),
             allows_anonymous: config.allows_anonymous(),

@@ -131,7 +131,7 @@ impl Service for BrokerService {
         // is required, since it may have reached another cluster's broker, where it has no account.
         if command.code == request::GET_BROKER_FINGERPRINT {
             let answer = Command::response_to(&command, response::SUCCESS)
-                .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
+                .with_ext(FINGERPRINT_FIELD, &self.broker.local_identity.fingerprint);
             return answers.answer(command.id(), answer);
         }
         if let Some(held) = &mut session.awaiting_catalog

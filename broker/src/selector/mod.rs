@@ -13,5 +13,6 @@ pub mod registered;
 pub mod stored_bits;
 pub(crate) mod timed;
 
+pub(crate) use matcher::PullMatcher;
 pub use minimq_protocol::internal::sql;
 pub use pull_filter::{PullFilter, filter_of, selector_of};

@@ -11,7 +11,8 @@ use minimq_store::consume_queue::ExtUnit;
 
 use super::bloom::all_set;
 
-pub use super::matcher::PullMatcher;
+// The released path of the matcher.
+pub use super::matcher::PullMatcher as Wanted;
 
 /// The bloom bit positions of one registered filter, and the messages for which they are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]

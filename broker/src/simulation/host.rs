@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::archiver::open_storage;
 use crate::assembly::{Parts, RemoteOverrides, assemble};
-use crate::base::{Environment, Identity};
+use crate::base::{Environment, Identity, LocalIdentity};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::opening::{Opener, repair_in};
@@ -326,8 +326,10 @@ impl Host {
                 id: self.id as i64,
                 address: format!("broker:{node}"),
                 store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
-                resolved_ip: [127, 0, 0, 1].into(),
                 ha_address: format!("log:{node}"),
+            },
+            local_identity: LocalIdentity {
+                resolved_ip: [127, 0, 0, 1].into(),
                 fingerprint: node.to_string(),
             },
             clock: self.clock.clone(),

@@ -25,7 +25,7 @@ use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::consume::positions::GroupQueue;
 use crate::log::records::{append_one, internal_message};
-use crate::selector::stored_bits::PullMatcher;
+use crate::selector::PullMatcher;
 
 use super::Pulls;
 use super::plan::PullPlan;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::archive_reads::{archive_read_error, archive_timeout_error};
 use crate::base::{Refusal, may_block};
 use crate::selector::PullFilter;
-use crate::selector::stored_bits::PullMatcher;
+use crate::selector::PullMatcher;
 
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;

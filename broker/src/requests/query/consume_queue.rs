@@ -14,7 +14,7 @@ use minimq_store::{Blocking, MessageFilter, ReadError};
 
 use crate::base::Refusal;
 use crate::clients::Subscription;
-use crate::selector::stored_bits::PullMatcher;
+use crate::selector::PullMatcher;
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};

@@ -334,7 +334,7 @@ impl StoreReader {
 ///
 /// # Errors
 /// When files cannot be read.
-pub fn verify_with_observer(
+pub fn verify_and_show(
     reader: &StoreReader,
     progress: &mut dyn FnMut(RecoveryProgress),
     observe: &mut dyn FnMut(&RecordRef<'_>),
@@ -353,7 +353,7 @@ pub fn verify_with_observer(
 ///   records of deleted topics.
 struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
-    /// The callback of `verify_with_observer`. Unlike `visit`, it also gets corrupt records that were once written
+    /// The callback of `verify_and_show`. Unlike `visit`, it also gets corrupt records that were once written
     /// completely, and it cannot stop the scan.
     observe: Option<&'a mut RecordObserver<'a>>,
     deletions: Deletions,

@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 use minimq_broker::internal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::internal::verify_with_observer;
+use minimq_store::internal::verify_and_show;
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
@@ -135,7 +135,7 @@ fn verify(store: &Store) -> Outcome {
     let bar = byte_progress_bar();
     // The journal's records are in the commit log, so they are checked during the same scan.
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
-    let report = verify_with_observer(
+    let report = verify_and_show(
         &reader,
         &mut |progress| update_progress_bar(&bar, progress),
         &mut |record| journal.see(record),
