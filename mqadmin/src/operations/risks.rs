@@ -18,7 +18,6 @@ pub(crate) enum Caller {
     /// A noun-verb command such as `topic alter`.
     NounVerb,
     /// The web console.
-    #[cfg_attr(not(feature = "console"), expect(dead_code))]
     Console,
     Import,
     /// `mqadmin apply`, which makes the cluster match a YAML file (the cluster file).

@@ -7,7 +7,9 @@ mod purge;
 
 use std::collections::BTreeMap;
 
-pub(crate) use forecast::{Forecast, forecasts};
+#[cfg(feature = "console")]
+pub(crate) use forecast::Forecast;
+pub(crate) use forecast::forecasts;
 pub(crate) use purge::estimate_reclaim;
 
 /// Usage at or above this is highlighted. By default, brokers start to delete log files at this usage.
