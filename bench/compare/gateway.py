@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from compare import spread
-from systems import Figure, cpu_seconds, our_broker, run, server, settings
+from systems import Figure, cpu_seconds, download_jars, our_broker, run, server, settings
 
 BROKER = "broker-a"
 OPENED_PACKAGES = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
@@ -120,9 +120,7 @@ def main() -> None:
         parser.error("--rounds, --seconds and --warmup must be above 0")
     if not (options.programs / "minimq-bench").exists():
         raise SystemExit("first run: cargo build --release --workspace --bins")
-    jars = target / "compare/rocketmq"
-    if not jars.exists():
-        run("mvn", "-q", "-B", "-f", Path(__file__).with_name("rocketmq.xml"), "dependency:copy-dependencies", f"-DoutputDirectory={jars}")
+    jars = download_jars("rocketmq.xml", target / "compare/rocketmq")
     if not options.isolated:
         # RocketMQ's proxy listens on all addresses, and has no key to change that. Java must be able to resolve the host's name.
         unshare = "unshare --user --map-root-user --net --uts --pid --fork --mount-proc --kill-child".split()

@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""Measures three replicas of mini-MQ, Kafka and NATS JetStream in turn with messages of 1 KiB, and prints a table.
+"""Measures three replicas of mini-MQ, NATS JetStream, Kafka and RabbitMQ with messages of 1 KiB, and prints a table.
 
-Needs `cargo build --release --workspace --bins`, Java, Maven, Go, and 30 GB of disk.
+Needs `cargo build --release --workspace --bins` and 10 GB of disk. NATS needs Go, Kafka and RabbitMQ need a JDK and Maven, and
+RabbitMQ also needs micromamba.
 """
 
 import argparse
 import json
+import math
 import os
 import re
 import subprocess
@@ -13,22 +15,47 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from http import HTTPStatus
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+import rabbitmq
 import systems
 from compare import KAFKA, NATS, OURS, spread
-from systems import Figure, cpu_seconds, free_port, run
+from systems import Cluster, Figure, cpu_seconds, free_ports, run
 
 REPLICAS = 3
-FULL_SPEED, FIXED_RATE = "as fast as possible", "20,000 a second, with a consumer"
-RATE = 20_000
 PERCENTILES = ["p50", "p99", "p99.9"]
-# Kafka's brokers and clients need this time to compile their code.
-JVM_WARM_UP_SECONDS = 30
+# Before the measured time of every round.
+WARM_UP_SECONDS = 2
+# A JVM needs this much of each load to compile its code. With RabbitMQ, only the client runs on one.
+KAFKA_JIT_SECONDS, RABBITMQ_JIT_SECONDS = 28, 7
+# The rows of the table, by their names for --only.
+SYSTEMS = {
+    "minimq-async": f"{OURS}, ASYNC_FLUSH",
+    "nats": NATS,
+    "kafka": f"{KAFKA}, acks=all",
+    "minimq-sync": f"{OURS}, SYNC_FLUSH",
+    "nats-sync": f"{NATS}, sync_interval: always",
+    "rabbitmq": "RabbitMQ 4.2, quorum queue",
+    "nodes": f"{OURS}, default nodes",
+}
+
+
+@dataclass(frozen=True)
+class Load:
+    # Messages a second, which a consumer waits for. None means as fast as possible, without a consumer.
+    rate: int | None
+
+    def __str__(self) -> str:
+        return f"{self.rate:,} a second, with a consumer" if self.rate else "as fast as possible"
+
+    def our_command(self) -> list[object]:
+        return ["e2e", "--rate", self.rate, "--queues", 4, "--connections", 4] if self.rate else ["send"]
 
 
 @dataclass(frozen=True)
@@ -38,14 +65,15 @@ class Round:
     latencies_ms: dict[str, float]
 
     @staticmethod
-    def of(report: Any, load: str) -> "Round":
-        percentiles = PERCENTILES if load == FIXED_RATE else []
+    def of(report: Any, load: Load) -> "Round":
+        percentiles = PERCENTILES if load.rate else []
         return Round(Figure.of(report), {name: report["latency"][f"{name}_us"] / 1e3 for name in percentiles})
 
 
-def free_ports(count: int) -> int:
-    """The first of so many consecutive ports, below those that the system gives to connections."""
-    return next(first for first in range(21_000, 30_000, count) if not any(systems.listens(first + n) for n in range(count)))
+@dataclass(frozen=True)
+class Row:
+    system: str
+    load: Load
 
 
 def wait_until(what: str, holds: Callable[[], bool]) -> None:
@@ -56,26 +84,33 @@ def wait_until(what: str, holds: Callable[[], bool]) -> None:
         time.sleep(0.1)
 
 
+def nats_is_healthy(monitor_port: int) -> bool:
+    with closing(HTTPConnection("127.0.0.1", monitor_port, timeout=10)) as monitor:
+        monitor.request("GET", "/healthz")
+        return monitor.getresponse().status == HTTPStatus.OK
+
+
 @dataclass(frozen=True)
 class Bench:
     programs: Path
     installed: Path
     folder: Path
+    loads: list[Load]
+    rounds: int
     seconds: int
 
-    def generate(self, load: str, pids: list[int], *command: object) -> Round:
+    def generate(self, load: Load, pids: list[int], *command: object) -> Round:
         """Runs minimq-bench twice, the first time to warm up."""
         generator = [self.programs / "minimq-bench", *command, "--warmup", 0, "--seconds"]
-        run(*generator, 2)
+        run(*generator, WARM_UP_SECONDS)
         begun = cpu_seconds(*pids)
         report = json.loads(run(*generator, self.seconds))
         report["server"] = {"cpu_s_per_million": (cpu_seconds(*pids) - begun) * 1e6 / report["messages"]}
         return Round.of(report, load)
 
-    def ours(self, load: str, flush: str) -> Round:
-        first = free_ports(4 * REPLICAS)
+    def ours(self, load: Load, flush: str) -> Round:
         # A broker also needs the port above its own, and the second one below.
-        master, *slaves = range(first + 2, first + 4 * REPLICAS, 4)
+        master, *slaves = free_ports(4 * REPLICAS)[2::4]
         with tempfile.TemporaryDirectory(dir=self.folder) as store, ExitStack() as running:
 
             def start(port: int, *keys: str) -> int:
@@ -85,13 +120,11 @@ class Bench:
             pids += [start(port, "brokerRole=SLAVE", f"brokerId={n + 1}", f"haMasterAddress=127.0.0.1:{master + 1}") for n, port in enumerate(slaves)]
             status = [self.programs / "mqadmin", "haStatus", "-b", f"127.0.0.1:{master}", "--json"]
             wait_until("slaves in sync", lambda: len(re.findall(r'"inSync":\s*true', run(*status))) == len(slaves))
-            command = ["send"] if load == FULL_SPEED else ["e2e", "--rate", RATE, "--queues", 4, "--connections", 4]
-            return self.generate(load, pids, *command, "--addr", f"127.0.0.1:{master}", "--json")
+            return self.generate(load, pids, *load.our_command(), "--addr", f"127.0.0.1:{master}", "--json")
 
-    def nodes(self, load: str) -> Round:
+    def nodes(self, load: Load) -> Round:
         """Three default nodes: they sync, and have elections, TLS and users."""
-        first = free_ports(20 * REPLICAS)
-        ports = range(first, first + 20 * REPLICAS, 20)
+        ports = free_ports(20 * REPLICAS)[::20]
         with tempfile.TemporaryDirectory(dir=self.folder) as store:
             node, key = [self.programs / "minimq", "node"], Path(store, "cluster.key")
             run(*node, "key", key)
@@ -106,16 +139,18 @@ class Bench:
                 wait_until("whole set", lambda: len(re.findall(r"(?m)^InSyncReplica", run(*status))) == REPLICAS)
                 master = re.findall(r"MasterAddr\s+(\S+)", run(*status))[0]
                 account = re.findall(r'Key: "?(\w+)', admin.read_text())
-                return self.generate(load, pids, "send", "--addr", master, "--tls", "--account", *account, "--json")
+                return self.generate(load, pids, *load.our_command(), "--addr", master, "--tls", "--account", *account, "--json")
 
-    def nats(self, load: str, sync_interval: str) -> Round:
-        ports, routes = [free_port() for _ in range(REPLICAS)], [free_port() for _ in range(REPLICAS)]
+    def nats(self, load: Load, sync_interval: str) -> Round:
+        free = free_ports(3 * REPLICAS)
+        ports, routes, monitors = free[0::3], free[1::3], free[2::3]
         with tempfile.TemporaryDirectory(dir=self.folder) as store:
             commands: dict[int, list[object]] = {}
-            for port, route in zip(ports, routes, strict=True):
+            for port, route, monitor in zip(ports, routes, monitors, strict=True):
                 configuration = {
                     "server_name": str(port),
                     "listen": f"127.0.0.1:{port}",
+                    "http": f"127.0.0.1:{monitor}",
                     "jetstream": {"store_dir": f"{store}/{port}", "sync_interval": sync_interval},
                     "cluster": {"name": "bench", "listen": f"127.0.0.1:{route}", "routes": [f"nats://127.0.0.1:{other}" for other in routes]},
                 }
@@ -123,43 +158,56 @@ class Bench:
                 file.write_text(json.dumps(configuration))
                 commands[port] = [systems.nats_server(self.installed), "-c", file]
             with systems.servers(commands) as pids:
-                rate = ["--rate", RATE] if load == FIXED_RATE else []
+                # Until the servers have a leader, they do not answer the request for a stream, and the generator would wait for its timeout.
+                wait_until("leader of JetStream", lambda: all(map(nats_is_healthy, monitors)))
+                rate = ["--rate", load.rate] if load.rate else []
                 return self.generate(load, pids, "jetstream-set", *(f"127.0.0.1:{port}" for port in ports), *rate)
 
-    def kafka(self, load: str) -> Round:
-        rate, partitions = (RATE, 4) if load == FIXED_RATE else (0, 8)
-        with systems.kafka(self.installed, self.folder, REPLICAS) as kafka:
-            kafka.tool("TopicCommand", "--create", "--topic", "Bench", "--partitions", partitions)
-            generator = [*kafka.java, Path(__file__).with_name("KafkaLoad.java")]
-            return Round.of(json.loads(run(*generator, kafka.address, "Bench", rate, JVM_WARM_UP_SECONDS, self.seconds, *kafka.pids)), load)
+    def native_rounds(self, chosen: list[str]) -> Iterator[tuple[Row, Round]]:
+        """The systems that start quickly take turns, with new servers each time."""
+        measures: dict[str, Callable[[Load], Round]] = {
+            "minimq-async": lambda load: self.ours(load, "ASYNC_FLUSH"),
+            "nats": lambda load: self.nats(load, "2m"),
+            "minimq-sync": lambda load: self.ours(load, "SYNC_FLUSH"),
+            "nats-sync": lambda load: self.nats(load, "always"),
+            "nodes": self.nodes,
+        }
+        rows = [Row(system, load) for load in self.loads for system in measures if system in chosen]
+        for row in rows * self.rounds:
+            os.sync()
+            yield row, measures[row.system](row.load)
 
-    def measure(self, rounds: int) -> dict[tuple[str, str], list[Round]]:
-        """Returns the rounds by load and system. Each round has new servers, and no others run beside them."""
-        both = [FULL_SPEED, FIXED_RATE]
-        contestants: list[tuple[str, list[str], Callable[[str], Round]]] = [
-            (f"{OURS}, ASYNC_FLUSH", both, lambda load: self.ours(load, "ASYNC_FLUSH")),
-            (NATS, both, lambda load: self.nats(load, "2m")),
-            (f"{KAFKA}, acks=all", both, self.kafka),
-            (f"{OURS}, SYNC_FLUSH", both, lambda load: self.ours(load, "SYNC_FLUSH")),
-            (f"{NATS}, sync_interval: always", both, lambda load: self.nats(load, "always")),
-            (f"{OURS}, default nodes", [FULL_SPEED], self.nodes),
-        ]
-        results = defaultdict(list)
-        for _ in range(rounds):
-            for system, loads, measure in contestants:
-                for load in loads:
-                    os.sync()
-                    results[load, system].append(measure(load))
-                    print(f"{system}, {load}: {results[load, system][-1]}", file=sys.stderr)
-        return dict(results)
+    def java_rounds(self, system: str, cluster: Cluster, main_class: str, jars: Path, jit_seconds: int) -> Iterator[tuple[Row, Round]]:
+        """One generator runs all rounds of a load on the same servers, so that the code of both stays compiled."""
+        discarded = math.ceil(jit_seconds / (WARM_UP_SECONDS + self.seconds))
+        sources = [Path(__file__).with_name(f"{name}.java") for name in ("Load", main_class)]
+        with tempfile.TemporaryDirectory(dir=self.folder) as classes:
+            run("javac", "-proc:none", "-cp", f"{jars}/*", "-d", classes, *sources)
+            generator = ["java", "-Xmx1g", "-cp", f"{classes}:{jars}/*", main_class, cluster.address]
+            for load in self.loads:
+                reports = run(*generator, load.rate or 0, discarded + self.rounds, WARM_UP_SECONDS, self.seconds, *cluster.pids)
+                for report in reports.splitlines()[-self.rounds :]:
+                    yield Row(system, load), Round.of(json.loads(report), load)
+
+    def measure(self, chosen: list[str]) -> Iterator[tuple[Row, Round]]:
+        """Only one system runs at a time, because even idle servers would take CPU from the measured ones."""
+        if "rabbitmq" in chosen:
+            jars = systems.download_jars("rabbitmq.xml", self.installed / "rabbitmq")
+            with rabbitmq.cluster(self.installed, self.folder, REPLICAS) as cluster:
+                yield from self.java_rounds("rabbitmq", cluster, "RabbitLoad", jars, RABBITMQ_JIT_SECONDS)
+        yield from self.native_rounds(chosen)
+        if "kafka" in chosen:
+            with systems.kafka(self.installed, self.folder, REPLICAS) as cluster:
+                yield from self.java_rounds("kafka", cluster, "KafkaLoad", systems.kafka_jars(self.installed), KAFKA_JIT_SECONDS)
 
 
-def table(results: dict[tuple[str, str], list[Round]]) -> str:
+def table(results: dict[Row, list[Round]]) -> str:
     lines = [f"| load | system | k/s | CPU | {' | '.join(f'{name}, ms' for name in PERCENTILES)} |", "|---" * 7 + "|"]
-    for (load, system), rounds in sorted(results.items(), key=lambda result: result[0][0] == FIXED_RATE):
-        cells = [spread([one.figure.rate for one in rounds], 1), spread([one.figure.cpu for one in rounds], 1)]
-        cells += [spread([one.latencies_ms[name] for one in rounds], 1) if load == FIXED_RATE else "" for name in PERCENTILES]
-        lines.append(f"| {load} | {system} | {' | '.join(cells)} |")
+    for row in sorted(results, key=lambda row: (row.load.rate or 0, list(SYSTEMS).index(row.system))):
+        rounds = results[row]
+        cells = [spread([result.figure.rate for result in rounds], 1), spread([result.figure.cpu for result in rounds], 1)]
+        cells += [spread([result.latencies_ms[name] for result in rounds], 1) if row.load.rate else "" for name in PERCENTILES]
+        lines.append(f"| {row.load} | {SYSTEMS[row.system]} | {' | '.join(cells)} |")
     return "\n".join(lines)
 
 
@@ -167,15 +215,23 @@ def main() -> None:
     target = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parents[2] / "target")).resolve()
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="how often each load is measured (default: 3)")
-    parser.add_argument("--seconds", type=int, default=20, help="the measured time of each load (default: 20)")
+    parser.add_argument("--seconds", type=int, default=5, help="the measured time of each round (default: 5)")
+    parser.add_argument("--rate", type=int, default=2000, help="messages a second in the load with a consumer (default: 2000)")
+    parser.add_argument("--only", nargs="+", choices=SYSTEMS, default=list(SYSTEMS), metavar="SYSTEM", help="measures only some of: %(choices)s")
     parser.add_argument("--folder", type=Path, default=Path(tempfile.gettempdir()), help="where stores are made and removed again")
     options = parser.parse_args()
-    if min(options.rounds, options.seconds) < 1:
-        parser.error("--rounds and --seconds must be 1 or more")
+    if min(options.rounds, options.seconds, options.rate) < 1:
+        parser.error("--rounds, --seconds and --rate must be 1 or more")
     if not (target / "release/minimq-bench").exists():
         raise SystemExit("first run: cargo build --release --workspace --bins")
     options.folder.mkdir(parents=True, exist_ok=True)
-    print(table(Bench(target / "release", target / "compare", options.folder.resolve(), options.seconds).measure(options.rounds)))
+    loads = [Load(rate=None), Load(options.rate)]
+    bench = Bench(target / "release", target / "compare", options.folder.resolve(), loads, options.rounds, options.seconds)
+    results = defaultdict(list)
+    for row, result in bench.measure(options.only):
+        print(f"{SYSTEMS[row.system]}, {row.load}: {result}", file=sys.stderr)
+        results[row].append(result)
+    print(table(results))
 
 
 if __name__ == "__main__":

@@ -47,6 +47,18 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
+def free_ports(count: int) -> range:
+    """Consecutive ports, below those that the system gives to connections."""
+    candidates = (range(first, first + count) for first in range(21_000, 30_000, count))
+    return next(ports for ports in candidates if not any(map(listens, ports)))
+
+
+def download_jars(pom: str, jars: Path) -> Path:
+    if not jars.exists():
+        run("mvn", "-q", "-B", "-f", Path(__file__).with_name(pom), "dependency:copy-dependencies", f"-DoutputDirectory={jars}")
+    return jars
+
+
 def cpu_seconds(*pids: int) -> float:
     all_fields = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
     return sum(int(fields[11]) + int(fields[12]) for fields in all_fields) / os.sysconf("SC_CLK_TCK")
@@ -123,12 +135,16 @@ def nats(programs: Path, installed: Path, folder: Path, messages: int) -> tuple[
 
 
 @dataclass(frozen=True)
-class Kafka:
-    """Running brokers."""
+class Cluster:
+    """Running servers."""
 
-    java: list[str]
     address: str
     pids: list[int]
+
+
+@dataclass(frozen=True)
+class Kafka(Cluster):
+    java: list[str]
 
     def tool(self, name: str, *arguments: object) -> str:
         return run(*self.java, f"org.apache.kafka.tools.{name}", "--bootstrap-server", self.address, *arguments)
@@ -154,12 +170,13 @@ class Kafka:
         return Figure(send_rate / 1e3, sending * 1e6 / messages), Figure(float(drained["fetch.nMsg.sec"]) / 1e3, draining * 1e6 / messages)
 
 
+def kafka_jars(installed: Path) -> Path:
+    return download_jars("pom.xml", installed / "kafka")
+
+
 @contextmanager
 def kafka(installed: Path, folder: Path, brokers: int = 1) -> Iterator[Kafka]:
-    jars = installed / "kafka"
-    if not jars.exists():
-        run("mvn", "-q", "-B", "-f", Path(__file__).with_name("pom.xml"), "dependency:copy-dependencies", f"-DoutputDirectory={jars}")
-    java = ["java", "-Xmx1g", "-cp", f"{jars}/*"]
+    java = ["java", "-Xmx1g", "-cp", f"{kafka_jars(installed)}/*"]
     ports, controllers = [free_port() for _ in range(brokers)], [free_port() for _ in range(brokers)]
     with tempfile.TemporaryDirectory(dir=folder) as store:
         commands: dict[int, list[object]] = {}
@@ -171,7 +188,8 @@ def kafka(installed: Path, folder: Path, brokers: int = 1) -> Iterator[Kafka]:
                 "controller.listener.names": "CONTROLLER",
                 "controller.quorum.voters": ",".join(f"{voter}@127.0.0.1:{controller}" for voter, controller in enumerate(controllers)),
                 "log.dirs": f"{store}/log-{node}",
-                "log.segment.delete.delay.ms": 0,
+                # Frees the disk soon. With 0, each broker would look for deleted logs every millisecond.
+                "log.segment.delete.delay.ms": 100,
                 "default.replication.factor": brokers,
                 "min.insync.replicas": brokers // 2 + 1,
                 "offsets.topic.replication.factor": brokers,
@@ -182,4 +200,4 @@ def kafka(installed: Path, folder: Path, brokers: int = 1) -> Iterator[Kafka]:
             run(*java, "kafka.tools.StorageTool", "format", "--cluster-id", "bWluaW1xLWJlbmNobWFyaw", "--config", file)
             commands[port] = [*java, *KAFKA_JVM.split(), "kafka.Kafka", file]
         with servers(commands) as pids:
-            yield Kafka(java, f"127.0.0.1:{ports[0]}", pids)
+            yield Kafka(f"127.0.0.1:{ports[0]}", pids, java)

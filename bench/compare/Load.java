@@ -1,0 +1,116 @@
+import java.io.Closeable;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.LongStream;
+
+/**
+ * The loads of replicas.py for systems with a Java client. Prints a line with the JSON of minimq-bench for each round.
+ *
+ * <p>Arguments: ADDRESS RATE ROUNDS WARM_UP_SECONDS SECONDS SERVER_PID... The rate 0 means as fast as possible, without a consumer.
+ */
+record Load(String address, int rate, int rounds, Duration warmUp, Duration measured, List<ProcessHandle> servers) {
+    private static final int BODY_BYTES = 1024;
+    /** A producer that has just started cannot keep its schedule. That backlog must not count as latency later. */
+    private static final Duration MAX_WARM_UP_LAG = Duration.ofMillis(10);
+
+    /** A new topic or queue with its producer, and with its consumer if the load has one. Closing deletes the messages. */
+    interface Client extends Closeable {
+        /** Blocks only while too many messages are unconfirmed. */
+        void send(byte[] body) throws Exception;
+    }
+
+    interface ClientFactory {
+        Client open(Load load, String name, Meter meter) throws Exception;
+    }
+
+    /** Counts what the threads of a client report. */
+    static final class Meter {
+        private long confirmed;
+        private LongStream.Builder latencies = LongStream.builder();
+
+        synchronized void addConfirmed(int messages) {
+            confirmed += messages;
+        }
+
+        synchronized void addConsumed(byte[] body) {
+            latencies.add(System.nanoTime() - ByteBuffer.wrap(body).getLong());
+        }
+
+        private synchronized Counts takeCounts() {
+            var counts = new Counts(confirmed, latencies.build());
+            confirmed = 0;
+            latencies = LongStream.builder();
+            return counts;
+        }
+    }
+
+    private record Counts(long confirmed, LongStream latencyNanos) {}
+
+    static Load parse(String[] arguments) {
+        int[] numbers = Arrays.stream(arguments).skip(1).mapToInt(Integer::parseInt).toArray();
+        var servers = Arrays.stream(numbers).skip(4).mapToObj(pid -> ProcessHandle.of(pid).orElseThrow()).toList();
+        return new Load(arguments[0], numbers[0], numbers[1], Duration.ofSeconds(numbers[2]), Duration.ofSeconds(numbers[3]), servers);
+    }
+
+    static void fail(Throwable error) {
+        error.printStackTrace();
+        Runtime.getRuntime().halt(1);
+    }
+
+    boolean hasConsumer() {
+        return rate > 0;
+    }
+
+    void run(ClientFactory clients) throws Exception {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
+        for (int round = 0; round < rounds; round++) {
+            // No round pays for writing the pages of the one before.
+            new ProcessBuilder("sync").start().waitFor();
+            var meter = new Meter();
+            try (var client = clients.open(this, "Bench-" + rate + "-" + round, meter)) {
+                measure(client, meter);
+            }
+        }
+    }
+
+    private void measure(Client client, Meter meter) throws Exception {
+        produce(client, warmUp, MAX_WARM_UP_LAG);
+        double cpuBefore = cpuSeconds();
+        meter.takeCounts();
+        long start = System.nanoTime();
+        produce(client, measured, measured);
+        Counts counts = meter.takeCounts();
+        double seconds = (System.nanoTime() - start) / 1e9;
+        double cpu = cpuSeconds() - cpuBefore;
+
+        long[] latencies = counts.latencyNanos().sorted().toArray();
+        long messages = hasConsumer() ? latencies.length : counts.confirmed();
+        System.out.printf(
+            "{\"failures\":0,\"rate\":%s,\"server\":{\"cpu_s_per_million\":%s},\"latency\":{\"p50_us\":%s,\"p99_us\":%s,\"p99.9_us\":%s}}%n",
+            messages / seconds, cpu * 1e6 / messages, micros(latencies, 0.5), micros(latencies, 0.99), micros(latencies, 0.999));
+    }
+
+    /** Each body begins with its scheduled send time. Messages that are more than maxLag overdue are skipped. */
+    private void produce(Client client, Duration time, Duration maxLag) throws Exception {
+        long interval = rate == 0 ? 0 : 1_000_000_000L / rate;
+        long end = System.nanoTime() + time.toNanos();
+        for (long scheduled = System.nanoTime(); System.nanoTime() < end; scheduled += interval) {
+            scheduled = Math.max(scheduled, System.nanoTime() - maxLag.toNanos());
+            while (System.nanoTime() < scheduled) {
+                LockSupport.parkNanos(scheduled - System.nanoTime());
+            }
+            client.send(ByteBuffer.allocate(BODY_BYTES).putLong(scheduled).array());
+        }
+    }
+
+    private double cpuSeconds() {
+        return servers.stream().mapToLong(server -> server.info().totalCpuDuration().orElseThrow().toMillis()).sum() / 1e3;
+    }
+
+    private static long micros(long[] sorted, double share) {
+        return sorted.length == 0 ? 0 : sorted[(int) (sorted.length * share)] / 1000;
+    }
+}
