@@ -286,10 +286,12 @@ impl Follower<'_> {
             }
             let problem = format!("cannot copy the master at {}: {ended}", master.log);
             self.report_error(problem, ended.needs_operator());
-            // The master may have moved: register again to get its current addresses.
-            if self
-                .last_lookup
-                .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
+            // The master may have moved: register again to get its current addresses. An elected master's addresses
+            // come with the answers to heartbeats instead.
+            if !uses_elections
+                && self
+                    .last_lookup
+                    .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
             {
                 self.last_lookup = Some(Instant::now());
                 self.replication.registration.changed();
@@ -415,6 +417,11 @@ impl Follower<'_> {
             sent.map_err(ConnectionError::from)?;
         }
         let start = start?;
+        // Broker 0 stands in the routes under its master's configured id. A last registration of that broker as a slave
+        // may have displaced it there.
+        if self.replication.role.uses_elections() && self.replication.identity.id == 0 {
+            self.replication.registration.changed();
+        }
         tracing::info!(
             "copying the master at {}: its log ends at {master_end}, this slave's at {}",
             master.log,
