@@ -129,9 +129,13 @@ impl ConsumeQueue {
         if self.max_offset() < recorded_end.next {
             return Ok(false);
         }
-        let found = self
-            .last_message(recorded_end.next)?
-            .and_then(|entry| entry.physical_end());
+        let found = if self.max_offset() == recorded_end.next {
+            // Loading the queue has read this entry already.
+            Some(self.physical_end()).filter(|end| *end > 0)
+        } else {
+            self.last_message(recorded_end.next)?
+                .and_then(|entry| entry.physical_end())
+        };
         if recorded_end.physical > 0 && found.is_some_and(|found| found != recorded_end.physical) {
             return Ok(false);
         }

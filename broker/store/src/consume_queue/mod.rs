@@ -14,6 +14,7 @@
 //! | [`table`] | all queues of a store |
 //! | `queue_list` | the file that lists queues and deleted topics, to detect lost queues |
 //! | `deletions` | which records recovery ignores because their topic was deleted |
+//! | `parallel` | spreads a step of recovery over several threads |
 //! | `segments` | a byte sequence stored in files of equal length |
 //!
 //! Outside this module, `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides
@@ -30,6 +31,7 @@ mod deletions;
 pub mod entry;
 pub mod ext;
 mod low_watermark;
+mod parallel;
 pub mod queue;
 mod queue_list;
 mod segments;

@@ -108,7 +108,7 @@ pub(super) struct Writer {
     /// Queue offset of the next entry.
     next: i64,
     /// The entries below this queue offset are written to the files.
-    written: i64,
+    pub(super) written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
     /// As `physical_end`, but ignoring corrupt records, whose filler entries have no log offset.
@@ -343,8 +343,7 @@ impl ConsumeQueue {
     /// Used in recovery. Removes all entries if the last record ends at or below `log_offset`. Returns whether it did.
     pub(crate) fn reset_if_ends_by(&self, log_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
-        // A `physical_end` of 0 means that the queue has no message.
-        let should_reset = !writer.deleted && (1..=log_offset).contains(&writer.physical_end);
+        let should_reset = !writer.deleted && writer.ends_by(log_offset);
         if should_reset {
             self.reset(&mut writer)?;
         }
@@ -634,6 +633,15 @@ impl ConsumeQueue {
         })
     }
 
+    /// Starts the writeback of the queue's last files, so that a later sync has less to write.
+    pub(super) fn start_writeback(&self) -> Result<(), StoreError> {
+        if let Some(files) = &self.ext_files {
+            let end = self.writer.lock().ext.written();
+            files.start_writeback(end)?;
+        }
+        self.files.start_writeback(self.max_offset() * ENTRY_BYTES)
+    }
+
     /// Called when the written entries are synced. Has no effect if other entries have replaced them meanwhile.
     pub(super) fn set_flushed(&self, written: FlushPoint) {
         let mut writer = self.writer.lock();
@@ -715,6 +723,11 @@ pub(super) struct FlushPoint {
 }
 
 impl Writer {
+    /// Whether the queue's last record is known, and ends at or below `log_offset`.
+    pub(super) fn ends_by(&self, log_offset: i64) -> bool {
+        (1..=log_offset).contains(&self.physical_end)
+    }
+
     fn new() -> Self {
         Self {
             next: 0,

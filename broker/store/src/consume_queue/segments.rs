@@ -17,6 +17,9 @@ use crate::error::StoreError;
 use crate::io::open_files::{FileId, OpenFiles};
 use crate::io::{Disk, DiskFile};
 
+/// A longer range is cheaper to erase than to check for zeros.
+const MAX_ZERO_CHECK_BYTES: i64 = 64 * 1024;
+
 /// Name of the file that begins at `start`.
 pub(crate) fn file_name(start: i64) -> String {
     format!("{start:020}")
@@ -296,6 +299,30 @@ impl Segments {
             Err(error) if is_data_loss(&error) => self.delete(start),
             read => read.map(drop).map_err(ReadError::into_store_error),
         }
+    }
+
+    /// The address from which the file that starts at `start` is known to be a hole, or else the file's end.
+    pub(crate) fn data_end(&self, start: i64) -> Result<i64, StoreError> {
+        let hole = self.open(start)?.and_then(|file| file.trailing_hole());
+        Ok(start + hole.map_or(self.file_len, |hole| hole as i64))
+    }
+
+    /// Whether `[from, to)`, which lies in one file, is known to hold only zeros.
+    pub(crate) fn is_zeroed(&self, from: i64, to: i64) -> bool {
+        if to - from > MAX_ZERO_CHECK_BYTES {
+            return false;
+        }
+        let mut bytes = vec![0; (to - from).max(0) as usize];
+        self.read(from, &mut bytes, Blocking::Allowed).is_ok()
+            && bytes.iter().all(|byte| *byte == 0)
+    }
+
+    /// Starts the writeback of the file that contains `address`.
+    pub(crate) fn start_writeback(&self, address: i64) -> Result<(), StoreError> {
+        if let Some(file) = self.open(self.start_of(address))? {
+            file.start_writeback();
+        }
+        Ok(())
     }
 
     /// Makes everything from `from` on read as zeros. Shortens the file that contains `from`, which remains even if

@@ -37,6 +37,7 @@ use parking_lot::Mutex;
 use super::QueueSettings;
 use super::correct::DurableExtent;
 use super::deletions::{Deletions, QueueIdsByTopic};
+use super::parallel;
 use super::queue::ConsumeQueue;
 use super::queue_list::QueueList;
 use super::segments::SegmentIo;
@@ -50,6 +51,10 @@ use crate::record_location::RecordPlace;
 /// Up to this many queues are synced one by one. If there are more, the whole file system is synced, which costs the
 /// file system one commit instead of one for each file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
+
+/// A flush of many queues waits for the disk after this many. Each queue costs a random write, and a sync of the commit
+/// log, for which sends wait, gets its turn only after the writes that the disk has been given before.
+pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
 /// The queues of one topic.
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
@@ -98,9 +103,9 @@ impl ConsumeQueues {
                 .map(|e| e.name)
                 .collect())
         };
-        let mut without_queues = Vec::new();
-        for topic in folders(&self.settings.folder)? {
-            let path = self.settings.folder.join(&topic);
+        let mut topics = folders(&self.settings.folder)?;
+        parallel::try_for_each(&topics, |topic| {
+            let path = self.settings.folder.join(topic);
             for name in folders(&path)? {
                 let Ok(queue_id) = name.parse::<i32>() else {
                     tracing::warn!(folder = %path.display(), name, "not a queue number, left alone");
@@ -108,17 +113,16 @@ impl ConsumeQueues {
                 };
                 // If the queue's files are unusable, `recover` discards them and returns the queue's next offset.
                 if let Some(max) = self
-                    .get_or_create(&topic, queue_id)
+                    .get_or_create(topic, queue_id)
                     .recover(clean, trusted)?
                 {
-                    self.queue_list.lock().add_lost(&topic, queue_id, max);
+                    self.queue_list.lock().add_lost(topic, queue_id, max);
                 }
             }
-            if !self.topics.contains_key(topic.as_str()) {
-                without_queues.push(topic);
-            }
-        }
-        Ok(without_queues)
+            Ok(())
+        })?;
+        topics.retain(|topic| !self.topics.contains_key(topic.as_str()));
+        Ok(topics)
     }
 
     /// Returns a queue, if it exists.
@@ -210,13 +214,13 @@ impl ConsumeQueues {
     /// Moves each queue's end back, so that the records from `physical` on can be added again. Does not change the
     /// disk.
     pub(crate) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
-        self.all().iter().try_for_each(|q| q.rewind(physical))
+        parallel::try_for_each(&self.all(), |q| q.rewind(physical))
     }
 
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
     /// them. Queues whose files and messages are lost continue with their previous offset.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
-        self.all().iter().try_for_each(|q| q.truncate(physical))?;
+        parallel::try_for_each(&self.all(), |q| q.truncate(physical))?;
         let mut queue_list = self.queue_list.lock();
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)
@@ -430,7 +434,7 @@ impl ConsumeQueues {
     /// Increases the minimum of each queue to the first message in the log, which now starts at `log_min`.
     pub(crate) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         self.prune_deletions(log_min);
-        self.all().iter().try_for_each(|q| q.raise_min(log_min))
+        parallel::try_for_each(&self.all(), |q| q.raise_min(log_min))
     }
 
     /// Called when the log starts at `log_min`. Removes deletions that no longer concern any message.
@@ -456,10 +460,15 @@ impl ConsumeQueues {
             }
             return Ok(());
         }
-        let ends: Vec<_> = unflushed
-            .iter()
-            .map(|q| q.write_for_flush())
-            .collect::<Result<_, _>>()?;
+        let mut ends = Vec::with_capacity(unflushed.len());
+        for queue in &unflushed {
+            ends.push(queue.write_for_flush()?);
+            if ends.len().is_multiple_of(WRITEBACK_BATCH_QUEUES) {
+                queue.flush()?;
+            } else {
+                queue.start_writeback()?;
+            }
+        }
         self.sync_file_system()?;
         unflushed
             .iter()

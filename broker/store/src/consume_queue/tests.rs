@@ -11,7 +11,7 @@ use super::entry::entries;
 use super::*;
 use crate::dispatch_record::DispatchRecord;
 use crate::golden::{GoldenStore, rows};
-use crate::io::RealDisk;
+use crate::io::{Operation, RealDisk, SimulatedDisk};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
 fn loaded(config: &StoreConfig) -> ConsumeQueues {
@@ -388,6 +388,96 @@ fn after_a_rewind_records_can_be_added_again_and_old_entries_still_show_their_st
     fill(&queues, 12..20);
     queues.truncate(2000).unwrap();
     assert_eq!(loaded(&config).get("t", 0).unwrap().max_offset(), 20);
+}
+
+const EIO: i32 = 5;
+
+fn recovered_on(disk: &SimulatedDisk) -> ConsumeQueues {
+    let queues = ConsumeQueues::new(&small_config("/s".as_ref()), Arc::new(disk.clone()));
+    queues.load(false, i64::MAX).unwrap();
+    queues
+}
+
+/// Adds `count` topics with one entry each, which stays in memory.
+fn add_topics(queues: &ConsumeQueues, count: usize) {
+    for n in 0..count as i64 {
+        let topic = format!("t{n}");
+        let queue = queues.get_or_create(&topic, 0);
+        queue
+            .push(&record(&topic, 0, 0, n * 100, 100), &[])
+            .unwrap();
+    }
+}
+
+#[test]
+fn recovery_neither_rewrites_intact_queues_nor_creates_files_for_new_ones() {
+    let disk = SimulatedDisk::new();
+    fill(&recovered_on(&disk), 0..15);
+    // Any change of the disk fails from here on.
+    disk.fail_power_before(0);
+    let queues = recovered_on(&disk);
+    add_topics(&queues, 1);
+    queues.truncate(1500).unwrap();
+    assert!(queues.get("t", 0).unwrap().has_unflushed(i64::MAX));
+}
+
+#[test]
+fn recovery_does_not_reopen_a_queue_that_ends_before_the_replay() {
+    let disk = crate::io::simulated::disk_with_file_limit(&SimulatedDisk::new(), 4);
+    let queues = recovered_on(&disk);
+    add_topics(&queues, 3);
+    queues.flush(0).unwrap();
+    queues.write_queue_list().unwrap();
+    let queues = recovered_on(&disk);
+    let open_files = crate::io::Disk::file_caches(&disk).queues;
+    let evictions = open_files.evictions();
+    assert!(queues.read_catalogue(false).unwrap());
+    queues
+        .record_starts(&(PhysicalOffset(300)..PhysicalOffset(400)))
+        .unwrap();
+    queues.rewind(300).unwrap();
+    queues.truncate(400).unwrap();
+    assert_eq!(open_files.evictions(), evictions);
+}
+
+#[test]
+fn stale_bytes_are_erased_before_and_after_a_hole_in_the_file() {
+    for stale_at in [1_000, 3_000_000] {
+        let folder = tempfile::tempdir().unwrap();
+        let config = StoreConfig::new(folder.path());
+        let queues = loaded(&config);
+        fill(&queues, 0..3);
+        let queue = queues.get("t", 0).unwrap();
+        queue.files.write(stale_at, &[7]).unwrap();
+        let queues = ConsumeQueues::new(&config, Arc::new(RealDisk));
+        queues.load(false, i64::MAX).unwrap();
+        queues.truncate(300).unwrap();
+        let mut byte = [7];
+        queue
+            .files
+            .read(stale_at, &mut byte, Blocking::Allowed)
+            .unwrap();
+        assert_eq!(byte, [0], "{stale_at}");
+    }
+}
+
+#[test]
+fn many_queues_are_flushed_in_batches_and_all_are_recovered() {
+    let disk = SimulatedDisk::new();
+    let queues = recovered_on(&disk);
+    add_topics(&queues, 512);
+    // The flush ends at its first sync, which shows how many queues it has written before.
+    disk.fail(Operation::Sync, "consumequeue", EIO);
+    queues.flush(0).unwrap_err();
+    assert_eq!(disk.paths().len(), table::WRITEBACK_BATCH_QUEUES);
+    disk.heal();
+    queues.flush(0).unwrap();
+    let queues = recovered_on(&disk.cut(|| false));
+    queues.truncate(500 * 100).unwrap();
+    assert_eq!(
+        queues.all().iter().map(|q| q.max_offset()).sum::<i64>(),
+        500
+    );
 }
 
 #[test]

@@ -14,7 +14,8 @@
 //!    end, which a later recovery would take for entries.
 //!
 //! The searches here read the queue's files, so methods first call `write_if_room`. It writes out the buffered entries,
-//! unless the disk is full.
+//! unless the disk is full. A store may have far more queues than open files, so a step leaves the files alone if the end
+//! of the queue's last record already gives the answer.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -38,6 +39,9 @@ const WALK_BATCH_ENTRIES: i64 = 3200;
 /// Entries read at a time when searching.
 const SEARCH_BATCH_ENTRIES: i64 = 32;
 
+/// A binary search reads this many remaining entries at once: about one page.
+const SEARCH_PAGE_ENTRIES: i64 = 200;
+
 /// What [`ConsumeQueue::recover`] found on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct OnDisk {
@@ -45,6 +49,8 @@ pub(super) struct OnDisk {
     end: i64,
     /// Whether bytes after the last entry must be erased.
     dirty: bool,
+    /// After a crash, even zeros after the last entry need a sync: the last run may have erased entries there.
+    follows_crash: bool,
 }
 
 impl ConsumeQueue {
@@ -70,18 +76,26 @@ impl ConsumeQueue {
             return Ok(None);
         };
         let scanned_from = self.scan_start(contiguous_starts, flushed_below)?;
-        let (end, sizes) = self.scan(
-            scanned_from / ENTRY_BYTES,
-            last / ENTRY_BYTES + self.entries_per_file(),
-        )?;
+        let data_end = self.files.data_end(*last)?;
+        // Reading a hole fills the page cache with zeros, so read on only if the entries reach the hole. One more
+        // may follow then, because a sparse copy of a file can turn a tags code of 0 into a hole.
+        let before_hole = data_end / ENTRY_BYTES;
+        let (end, sizes) = self.scan([
+            scanned_from / ENTRY_BYTES..before_hole,
+            before_hole..last / ENTRY_BYTES + self.entries_per_file(),
+        ])?;
+        let has_later_files = end * ENTRY_BYTES < *last;
+        // A crash may have left bytes after the last entry, or after the last extension unit.
+        let may_have_stale_bytes =
+            || self.ext_files.is_some() || !self.files.is_zeroed(end * ENTRY_BYTES, data_end);
         let mut writer = self.writer.lock();
         self.min.store(first / ENTRY_BYTES, Ordering::Release);
         self.resume_at(&mut writer, end)?;
         writer.sizes = sizes;
         writer.on_disk = OnDisk {
             end,
-            // A crash may have left bytes after the end. If the end lies before the last file, later files must go too.
-            dirty: !was_clean_stop || end * ENTRY_BYTES < *last,
+            dirty: has_later_files || (!was_clean_stop && may_have_stale_bytes()),
+            follows_crash: !was_clean_stop,
         };
         drop(writer);
         if was_clean_stop {
@@ -112,21 +126,26 @@ impl ConsumeQueue {
         Ok(contiguous_starts[index])
     }
 
-    /// The offset after the last valid entry in `[from, to)`, and the sizes of the records up to it.
-    fn scan(&self, from: i64, to: i64) -> Result<(i64, RecordSizes), StoreError> {
+    /// The offset after the last valid entry in two adjacent ranges, and the sizes of the records up to it.
+    fn scan(&self, ranges: [Range<i64>; 2]) -> Result<(i64, RecordSizes), StoreError> {
         let mut sizes = RecordSizes::default();
-        let mut end = from;
+        let mut end = ranges[0].start;
         let mut physical_end = 0;
-        self.walk(from, to, |entry| {
-            let is_in_log_order = entry.is_filler() || entry.physical_offset >= physical_end;
-            if !entry.is_written() || !is_in_log_order {
-                return false;
+        for range in ranges {
+            if end < range.start {
+                break;
             }
-            physical_end = entry.physical_end().unwrap_or(physical_end);
-            sizes.add(entry);
-            end += 1;
-            true
-        })?;
+            self.walk(range.start, range.end, |entry| {
+                let is_in_log_order = entry.is_filler() || entry.physical_offset >= physical_end;
+                if !entry.is_written() || !is_in_log_order {
+                    return false;
+                }
+                physical_end = entry.physical_end().unwrap_or(physical_end);
+                sizes.add(entry);
+                end += 1;
+                true
+            })?;
+        }
         Ok((end, sizes))
     }
 
@@ -286,6 +305,11 @@ impl ConsumeQueue {
     fn first_at_or_after(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
         while low < high {
+            if high - low <= SEARCH_PAGE_ENTRIES
+                && let Some(found) = self.search_page(physical_offset, low..high, to)?
+            {
+                return Ok(found);
+            }
             let middle = low + (high - low) / 2;
             match self.next_ordered_message(middle..high, to)? {
                 Some((queue_offset, entry)) if entry.physical_offset < physical_offset => {
@@ -297,6 +321,26 @@ impl ConsumeQueue {
         Ok(low)
     }
 
+    /// Finishes the search of `first_at_or_after` in `remaining` with one read. `None` unless these entries and their
+    /// neighbours below `end` lie in one file, and are all messages in log order.
+    fn search_page(
+        &self,
+        physical_offset: i64,
+        remaining: Range<i64>,
+        end: i64,
+    ) -> Result<Option<i64>, StoreError> {
+        let from = remaining.start - i64::from(remaining.start > self.stored_min());
+        let count = end.min(remaining.end + 1) - from;
+        let mut bytes = Vec::new();
+        self.read_files(from, count, &mut bytes)?;
+        let page: Vec<_> = entries(&bytes).collect();
+        let is_regular = page.len() as i64 == count
+            && page.iter().all(|entry| entry.physical_end().is_some())
+            && page.is_sorted_by(|entry, next| !entry.is_out_of_order_with(next));
+        let below = page.partition_point(|entry| entry.physical_offset < physical_offset);
+        Ok(is_regular.then(|| (from + below as i64).clamp(remaining.start, remaining.end)))
+    }
+
     /// Moves the end back so that the records from `physical_offset` on can be dispatched again. Erases nothing on
     /// disk.
     pub(super) fn rewind(&self, physical_offset: i64) -> Result<(), StoreError> {
@@ -304,6 +348,9 @@ impl ConsumeQueue {
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         writer.on_disk.end = writer.on_disk.end.max(max);
+        if writer.ends_by(physical_offset) {
+            return Ok(());
+        }
         let queue_offset = self.first_at_or_after(physical_offset, max)?;
         // Rewind only if a message follows. Trailing fillers cannot be matched to log records, and their queue offsets
         // must stay in use.
@@ -332,16 +379,26 @@ impl ConsumeQueue {
         let empty = writer.empty;
         self.resume_at(writer, queue_offset)?;
         writer.empty |= empty;
+        // The files may still have fillers after the new end.
+        writer.on_disk.dirty |= writer.on_disk.follows_crash;
         Ok(true)
     }
 
     /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
     /// bytes after the queue's new end.
     pub(super) fn truncate(&self, physical_offset: i64) -> Result<(), StoreError> {
-        self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
+        let keeps_all = writer.ends_by(physical_offset);
+        // A queue without files has nothing to correct. Creating them is slow, and can wait for a flush.
+        if keeps_all && writer.written == 0 && writer.on_disk == OnDisk::default() {
+            return Ok(());
+        }
+        self.write_if_room(&mut writer)?;
         let max = self.max_offset();
-        let queue_offset = self.end_after_truncation(physical_offset, max)?;
+        let queue_offset = match keeps_all {
+            true => max,
+            false => self.end_after_truncation(physical_offset, max)?,
+        };
         // The files had more entries than recovery has added again. Remember their end, so that those queue offsets are
         // not reused.
         if writer.on_disk.end > max {
@@ -360,6 +417,8 @@ impl ConsumeQueue {
             self.resume_at(&mut writer, queue_offset)?;
         }
         let recovered = std::mem::take(&mut writer.on_disk);
+        self.erased
+            .fetch_or(recovered.follows_crash, Ordering::AcqRel);
         if drops_entries || recovered.dirty || recovered.end > queue_offset {
             self.files.erase_from(queue_offset * ENTRY_BYTES)?;
             if let Some(files) = &self.ext_files {
@@ -385,8 +444,13 @@ impl ConsumeQueue {
         range: &Range<PhysicalOffset>,
         out: &mut Vec<RecordPlace>,
     ) -> Result<(), StoreError> {
-        self.write_if_room(&mut self.writer.lock())?;
-        let end = self.writer.lock().on_disk.end.max(self.max_offset());
+        let mut writer = self.writer.lock();
+        let end = writer.on_disk.end.max(self.max_offset());
+        if end == self.max_offset() && writer.ends_by(range.start.get()) {
+            return Ok(());
+        }
+        self.write_if_room(&mut writer)?;
+        drop(writer);
         let from = self.first_at_or_after(range.start.get(), end)?;
         self.walk(from, end, |entry| {
             let at = PhysicalOffset(entry.physical_offset);

@@ -4,6 +4,8 @@
 //! A disk only promises this: written bytes are kept after [`DiskFile::sync_data`] has returned, and the name of a file
 //! after [`Disk::sync_folder`] has returned. Before that, any of the written 512-byte sectors may be lost.
 
+#[cfg(target_os = "linux")]
+mod linux;
 pub(crate) mod open_files;
 mod real;
 pub(crate) mod simulated;
@@ -226,6 +228,16 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Lets the system read further ahead when it notices that the file is read in order.
     #[doc(hidden)]
     fn expect_sequential_reads(&self) {}
+
+    /// The offset from which the rest of the file is a hole, if that is known.
+    #[doc(hidden)]
+    fn trailing_hole(&self) -> Option<u64> {
+        None
+    }
+
+    /// Lets the system begin to write the changed pages to the disk. Only a sync makes them durable.
+    #[doc(hidden)]
+    fn start_writeback(&self) {}
 
     /// Writes all of `bytes`.
     ///

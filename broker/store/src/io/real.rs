@@ -255,6 +255,16 @@ impl DiskFile for RealFile {
         system::expect_sequential_reads(&self.0);
     }
 
+    #[cfg(target_os = "linux")]
+    fn trailing_hole(&self) -> Option<u64> {
+        super::linux::trailing_hole(&self.0)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn start_writeback(&self) {
+        super::linux::start_writeback(&self.0);
+    }
+
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }
