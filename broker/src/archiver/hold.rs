@@ -10,14 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::body::DataVersion;
 use minimq_protocol::name;
 use minimq_store::internal;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::config::WhenDiskFull;
-use crate::state::{ArchiveEdit, archive_retention_hours, topic_retention_hours};
+use crate::state::{ArchiveEdit, ChangeCursor, archive_retention_hours, topic_retention_hours};
 
 use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
@@ -31,10 +30,10 @@ const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
 pub(crate) struct RetentionHold {
     archiver: Arc<Archiver>,
     /// The topics whose retention time exceeds the commit log's, and which therefore need the archive.
-    long_retention_topics: Arc<Vec<String>>,
-    /// The inputs from which those topics were computed: the topic table's version, `fileReservedTime` and
-    /// `deadLetterReserveTime`.
-    long_retention_inputs: Option<(DataVersion, i64, i64)>,
+    long_retention_topics: Arc<BTreeSet<String>>,
+    topic_changes: ChangeCursor,
+    /// The `fileReservedTime` and `deadLetterReserveTime` with which those topics were selected.
+    retention_settings: Option<(i64, i64)>,
     next_scan: Instant,
     /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
@@ -50,7 +49,8 @@ impl RetentionHold {
     pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
         Self {
             long_retention_topics: Arc::default(),
-            long_retention_inputs: None,
+            topic_changes: ChangeCursor::default(),
+            retention_settings: None,
             next_scan: Instant::now(),
             retain_from: if archiver.archived.is_unused() {
                 i64::MAX
@@ -138,16 +138,24 @@ impl RetentionHold {
         let config = self.archiver.config.to_arc();
         let topics = &self.archiver.log.tables().topics;
         let settings = Some((
-            topics.version(),
             config.store.file_reserved_time,
             config.archive.dead_letter_hours,
         ));
-        if self.long_retention_inputs != settings {
-            self.long_retention_inputs = settings;
-            self.long_retention_topics = Arc::new(
-                topics.names_where(|topic| archive_retention_hours(&config, topic).is_some()),
-            );
+        if self.retention_settings != settings {
+            self.retention_settings = settings;
+            self.topic_changes = ChangeCursor::default();
+        }
+        let selected = Arc::make_mut(&mut self.long_retention_topics);
+        let changed = topics.names_to_refresh(&mut self.topic_changes, selected.iter());
+        if !changed.is_empty() {
             self.next_scan = Instant::now();
+        }
+        for name in changed {
+            let hours = topics.with_entry(&name, |topic| archive_retention_hours(&config, topic));
+            match hours.flatten() {
+                Some(_) => selected.insert(name),
+                None => selected.remove(&name),
+            };
         }
     }
 
@@ -166,7 +174,7 @@ impl RetentionHold {
 impl Archiver {
     /// Measures each topic's unarchived messages, and returns the offset from which the archive needs the log. Blocks
     /// on disk I/O.
-    fn scan_backlogs(&self, long_retention_topics: &[String]) -> i64 {
+    fn scan_backlogs(&self, long_retention_topics: &BTreeSet<String>) -> i64 {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
         let earlier = self.state.lock().backlogs.clone();

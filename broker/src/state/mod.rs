@@ -67,7 +67,7 @@ pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
 pub(crate) use retention_hours::topic_retention_hours;
-pub(crate) use table::{Entries, Item, Table};
+pub(crate) use table::{ChangeCursor, Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
 pub use topics::TopicTable;
 pub(crate) use topics::system_topics;

@@ -2,7 +2,7 @@
 //! an item, with the settings of RocketMQ 4.x, and its *extras*, the settings that 5.x adds. Changes reach the table
 //! only through the journal (the metadata records in the commit log).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -10,6 +10,9 @@ use minimq_protocol::body::{BodyError, DataVersion, Extended};
 use minimq_protocol::internal::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
+
+/// Number of changes whose names are remembered. A reader that is further behind has to read the whole table.
+const MAX_HISTORY: usize = 1024;
 
 /// An item of a table: a topic or a group.
 pub trait Item: Clone + Debug + Send + Sync + 'static {
@@ -39,14 +42,53 @@ pub struct Table<V: Item>(RwLock<Content<V>>);
 struct Content<V: Item> {
     items: HashMap<String, Entry<V>>,
     version: DataVersion,
+    history: History,
+}
+
+/// The latest changes of a table. They are counted apart from its version, which several changes can share.
+#[derive(Debug, Default)]
+struct History {
+    change_count: u64,
+    /// The names of the changed items, newest first.
+    names: VecDeque<String>,
+}
+
+/// How far a reader has followed the changes of a table. The default is for a reader that has read nothing yet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ChangeCursor(Option<u64>);
+
+impl History {
+    fn record(&mut self, name: &str) {
+        self.change_count += 1;
+        self.names.truncate(MAX_HISTORY - 1);
+        self.names.push_front(name.to_owned());
+    }
+
+    fn record_replacement(&mut self) {
+        self.change_count += 1;
+        self.names.clear();
+    }
+
+    /// `None` if the history does not reach back to `cursor`.
+    fn names_since(&self, cursor: ChangeCursor) -> Option<Vec<String>> {
+        let count = usize::try_from(self.change_count.checked_sub(cursor.0?)?).ok()?;
+        (count <= self.names.len()).then(|| self.names.range(..count).cloned().collect())
+    }
+}
+
+impl<V: Item> Default for Content<V> {
+    fn default() -> Self {
+        Self {
+            items: HashMap::default(),
+            version: DataVersion::default(),
+            history: History::default(),
+        }
+    }
 }
 
 impl<V: Item> Default for Table<V> {
     fn default() -> Self {
-        Self(RwLock::new(Content {
-            items: HashMap::default(),
-            version: DataVersion::default(),
-        }))
+        Self(RwLock::new(Content::default()))
     }
 }
 
@@ -134,6 +176,25 @@ impl<V: Item> Table<V> {
         matching.map(|(name, _)| name.clone()).collect()
     }
 
+    /// For a reader that caches something about the items: the names that it has to look up again. Advances `cursor`.
+    ///
+    /// These are the items that were set or removed since `cursor`. If those are not known, returns all names in the
+    /// table, and the `cached` ones too, because their items may have been removed.
+    pub(crate) fn names_to_refresh<'c>(
+        &self,
+        cursor: &mut ChangeCursor,
+        cached: impl Iterator<Item = &'c String>,
+    ) -> BTreeSet<String> {
+        let table = self.0.read();
+        let changed = table.history.names_since(*cursor);
+        *cursor = ChangeCursor(Some(table.history.change_count));
+        drop(table);
+        match changed {
+            Some(names) => BTreeSet::from_iter(names),
+            None => cached.cloned().chain(self.names_where(|_| true)).collect(),
+        }
+    }
+
     /// All items by name.
     pub fn to_map(&self) -> (DataVersion, BTreeMap<String, V>) {
         let (version, items) = self.snapshot();
@@ -145,12 +206,14 @@ impl<V: Item> Table<V> {
     pub(crate) fn set(&self, version: DataVersion, item: Entry<V>) {
         let mut table = self.0.write();
         table.version = version;
+        table.history.record(item.name());
         table.items.insert(item.name().to_owned(), item);
     }
 
     pub(crate) fn remove(&self, version: DataVersion, name: &str) {
         let mut table = self.0.write();
         table.version = version;
+        table.history.record(name);
         table.items.remove(name);
     }
 
@@ -160,12 +223,52 @@ impl<V: Item> Table<V> {
 
     /// Replaces the whole content, with that of a file or of another broker's table.
     pub(crate) fn replace(&self, version: DataVersion, items: Entries<V>) {
-        let items = items.into_iter().collect();
-        self.swap(&Self(RwLock::new(Content { items, version })));
+        self.swap(&Self(RwLock::new(Content {
+            items: items.into_iter().collect(),
+            version,
+            history: History::default(),
+        })));
     }
 
     /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
-        self.0.swap(&other.0);
+        let mut content = std::mem::take(&mut *other.0.write());
+        let mut table = self.0.write();
+        // The history stays with this table, because the cursors of its readers refer to it.
+        std::mem::swap(&mut table.items, &mut content.items);
+        std::mem::swap(&mut table.version, &mut content.version);
+        table.history.record_replacement();
+        drop(table);
+        *other.0.write() = content;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::body::TopicConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_reader_refreshes_only_the_changed_items_unless_it_has_missed_changes() {
+        let (table, version) = (Table::<TopicConfig>::default(), DataVersion::default());
+        let set = |name: &str| table.set(version, TopicConfig::new(name).into());
+        let mut cursor = ChangeCursor::default();
+        let cached = ["cached".to_owned()];
+        let mut refresh = || Vec::from_iter(table.names_to_refresh(&mut cursor, cached.iter()));
+        set("a");
+        set("b");
+        assert_eq!(refresh(), ["a", "b", "cached"]);
+        assert!(refresh().is_empty());
+
+        table.remove(version, "b");
+        (1..MAX_HISTORY).for_each(|_| set("c"));
+        assert_eq!(refresh(), ["b", "c"]);
+        (0..=MAX_HISTORY).for_each(|_| set("c"));
+        assert_eq!(refresh(), ["a", "c", "cached"]);
+
+        table.replace(version, Entries::new());
+        set("d");
+        assert_eq!(refresh(), ["cached", "d"]);
     }
 }

@@ -17,7 +17,7 @@
 //! the sets that have answered (`confirming_sets`). If another set later names that group as a reader, `has_skipped`
 //! decides whether to *rewind* the group to the beginning.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,7 @@ use crate::base::{
 };
 use crate::consume::positions::KnownReaders;
 use crate::services::Broker;
+use crate::state::ChangeCursor;
 
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,6 +86,11 @@ struct Discovery<'a> {
     client: DiscoveryClient<'a>,
     /// This master's application topics, each with whether it is readable.
     topics: BTreeMap<String, bool>,
+    topic_changes: ChangeCursor,
+    /// The broker's role when `topics` was last refreshed.
+    was_slave: bool,
+    /// The topics that `publish` has to check: those that have changed since its last call, or were pending then.
+    unpublished_topics: BTreeSet<String>,
     /// `None`: no name server has answered yet.
     sets: Option<BTreeMap<String, OtherSet>>,
 }
@@ -135,6 +141,9 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
     let mut discovery = Discovery {
         client,
         topics: BTreeMap::new(),
+        topic_changes: ChangeCursor::default(),
+        was_slave: false,
+        unpublished_topics: BTreeSet::new(),
         sets: None,
     };
     let mut backoff = INITIAL_BACKOFF;
@@ -209,6 +218,7 @@ impl Discovery<'_> {
             client,
             topics,
             sets,
+            ..
         } = self;
         if topics.is_empty() {
             let sets = sets.iter_mut().flat_map(BTreeMap::values_mut);
@@ -237,90 +247,103 @@ impl Discovery<'_> {
         join_all(queries).await.into_iter().collect()
     }
 
-    /// Refreshes the list of topics, and marks new, recreated and newly readable topics as pending at every set. A
-    /// slave stores no offsets, so its list is empty.
+    /// Refreshes the list of topics. A slave stores no offsets, so its list is empty.
     fn refresh_topics(&mut self) {
         let broker = self.client.broker;
-        let progress_state = &broker.positions.new_sets;
-        let deleted = progress_state.deleted_topics.lock().clone();
-        let before = std::mem::take(&mut self.topics);
-        if !broker.config.get().is_slave() {
-            for settings in broker.topics.snapshot().1 {
-                if self.client.is_application_topic(&settings.topic_name) {
-                    let is_readable =
-                        perm::is_readable(settings.perm) && settings.read_queue_nums > 0;
-                    self.topics.insert(settings.topic_name.clone(), is_readable);
-                }
-            }
+        let deleted_topics = &broker.positions.new_sets.deleted_topics;
+        let deleted = deleted_topics.lock().clone();
+        let is_slave = broker.config.get().is_slave();
+        if std::mem::replace(&mut self.was_slave, is_slave) != is_slave {
+            self.topic_changes = ChangeCursor::default();
         }
-        // New topics.
-        for name in self
+        let mut changed = broker
             .topics
-            .keys()
-            .filter(|name| !before.contains_key(*name))
-        {
-            for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
-                set.pending_topics.insert(name.clone());
-            }
-        }
-        // Topics that were deleted, recreated or made readable: forget what is known of their readers.
-        for (name, was_readable) in before {
-            // A topic that has become readable is asked about again: groups may have started elsewhere while its queues
-            // here were hidden from them.
-            let is_outdated = self
+            .names_to_refresh(&mut self.topic_changes, self.topics.keys());
+        changed.extend(deleted.iter().cloned());
+        for name in changed {
+            let is_readable = broker
                 .topics
                 .get(&name)
-                .is_none_or(|is_readable| *is_readable && !was_readable);
-            if is_outdated || deleted.contains(&name) {
-                for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
-                    if self.topics.contains_key(&name) {
-                        set.pending_topics.insert(name.clone());
-                    } else {
-                        set.pending_topics.remove(&name);
-                    }
-                }
-                progress_state.unwritten_starts.remove_topic(&name);
-                if let KnownReaders::Of(topics) = &mut *progress_state.known_readers.lock() {
-                    topics.remove(&name);
-                }
+                .filter(|_| !is_slave && self.client.is_application_topic(&name))
+                .map(|topic| perm::is_readable(topic.perm) && topic.read_queue_nums > 0);
+            // A topic that has become readable is asked about again: groups may have started elsewhere while its queues
+            // here were hidden from them.
+            let is_outdated = self.topics.get(&name).is_some_and(|was_readable| {
+                deleted.contains(&name)
+                    || is_readable.is_none_or(|is_readable| is_readable && !was_readable)
+            });
+            if is_outdated {
+                self.forget_topic(&name);
+            }
+            if let Some(is_readable) = is_readable {
+                self.record_topic(&name, is_readable);
+            }
+            self.unpublished_topics.insert(name);
+        }
+        deleted_topics.lock().retain(|name| !deleted.contains(name));
+    }
+
+    /// Adds a topic to the list, or updates it. A new topic becomes pending at every set.
+    fn record_topic(&mut self, name: &str, is_readable: bool) {
+        if self.topics.insert(name.to_owned(), is_readable).is_none() {
+            for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
+                set.pending_topics.insert(name.to_owned());
             }
         }
-        progress_state
-            .deleted_topics
-            .lock()
-            .retain(|name| !deleted.contains(name));
+    }
+
+    /// Removes a topic from the list, with all that is known of its readers.
+    fn forget_topic(&mut self, name: &str) {
+        self.topics.remove(name);
+        for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
+            set.pending_topics.remove(name);
+        }
+        let progress_state = &self.client.broker.positions.new_sets;
+        progress_state.unwritten_starts.remove_topic(name);
+        if let KnownReaders::Of(topics) = &mut *progress_state.known_readers.lock() {
+            topics.remove(name);
+        }
     }
 
     /// Publishes the topics about which every set has answered. On those, a group without offsets really is new.
-    fn publish(&self) {
+    fn publish(&mut self) {
+        let mut checked = std::mem::take(&mut self.unpublished_topics);
         let Some(sets) = &self.sets else { return };
         let broker = self.client.broker;
-        let names = sets
+        let progress_state = &broker.positions.new_sets;
+        let (names, sets): (BTreeSet<String>, Vec<&OtherSet>) = sets
             .iter()
             .filter(|(_, set)| set.is_recently_listed())
-            .map(|(name, _)| name.clone())
-            .collect();
-        let sets = Vec::from_iter(sets.values().filter(|set| set.is_recently_listed()));
-        let known = if sets.is_empty() {
-            KnownReaders::OfAllTopics
-        } else {
-            let are_readers_known = |topic: &String| {
+            .map(|(name, set)| (name.clone(), set))
+            .unzip();
+        // A set that appears or leaves affects every topic.
+        let have_sets_changed = *progress_state.asked_sets.lock() != names;
+        if have_sets_changed {
+            checked.extend(broker.topics.names_where(|_| true));
+        }
+        let (known, unknown): (HashSet<String>, HashSet<String>) =
+            checked.into_iter().partition(|topic| {
                 if self.topics.contains_key(topic) {
                     !sets.iter().any(|set| set.pending_topics.contains(topic))
                 } else {
-                    !self.client.is_application_topic(topic)
+                    !self.client.is_application_topic(topic) && broker.topics.contains(topic)
                 }
-            };
-            let topics = broker.topics.snapshot().1.into_iter();
-            KnownReaders::Of(
-                topics
-                    .map(|topic| topic.topic_name.clone())
-                    .filter(are_readers_known)
-                    .collect(),
-            )
-        };
-        *broker.positions.new_sets.known_readers.lock() = known;
-        *broker.positions.new_sets.asked_sets.lock() = names;
+            });
+        match &mut *progress_state.known_readers.lock() {
+            published if sets.is_empty() => *published = KnownReaders::OfAllTopics,
+            KnownReaders::Of(topics) if !have_sets_changed => {
+                topics.extend(known);
+                for topic in &unknown {
+                    topics.remove(topic);
+                }
+            }
+            published => *published = KnownReaders::Of(known),
+        }
+        *progress_state.asked_sets.lock() = names;
+        let pending = unknown
+            .into_iter()
+            .filter(|topic| self.topics.contains_key(topic));
+        self.unpublished_topics.extend(pending);
     }
 }
 
