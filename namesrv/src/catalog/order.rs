@@ -95,10 +95,11 @@ impl Catalogs {
     pub(crate) fn orders(&self) -> impl Iterator<Item = (String, String)> {
         let catalogs = self.clusters().filter_map(|cluster| self.get(cluster));
         catalogs
-            .flat_map(|catalog| catalog.entries_of_kind(Kind::Topic))
-            // A substring search avoids decoding every entry.
-            .filter(|(_, value)| value.contains("\"order\""))
-            .filter_map(|(topic, _)| Some((topic.to_owned(), self.order_of(topic)?)))
+            .flat_map(|catalog| catalog.keys_with_order())
+            .filter_map(|key| match Kind::split(key)? {
+                (Kind::Topic, topic) => Some((topic.to_owned(), self.order_of(topic)?)),
+                _ => None,
+            })
     }
 
     /// The queues of an ordered topic at its active sets, even those that are down.

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use minimq_protocol::internal::catalog::map::{Version, entry_bytes};
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,9 @@ pub(super) struct Catalog {
     /// The keys that each of the latest revisions has changed, newest first.
     #[serde(skip)]
     history: VecDeque<Vec<Key>>,
+    /// The index behind [`Catalog::keys_with_order`]. Snapshots omit it, so it is built at its first use.
+    #[serde(skip)]
+    keys_with_order: OnceLock<BTreeSet<Key>>,
 }
 
 /// The value of a key. It may hold a password, so `Debug` leaves it out.
@@ -61,6 +64,13 @@ pub(super) struct Stored {
     pub(super) revision: i64,
     #[serde(rename = "v")]
     pub(super) value: Arc<str>,
+}
+
+impl Stored {
+    /// A substring search avoids decoding every entry.
+    fn may_have_order(&self) -> bool {
+        self.value.contains("\"order\"")
+    }
 }
 
 impl fmt::Debug for Stored {
@@ -211,6 +221,17 @@ impl Catalog {
             .then(|| keys.map(|key| &**key).collect())
     }
 
+    /// The keys whose values may have an order configuration. The answer to each registration of a broker needs them.
+    pub(super) fn keys_with_order(&self) -> &BTreeSet<Key> {
+        self.keys_with_order.get_or_init(|| {
+            let entries = self
+                .entries
+                .iter()
+                .filter(|(_, stored)| stored.may_have_order());
+            entries.map(|(key, _)| key.clone()).collect()
+        })
+    }
+
     pub(super) fn bytes_after(&self, writes: &Writes) -> usize {
         let size = |key, stored: Option<&Stored>| {
             stored.map_or(0, |stored| entry_bytes(key, &stored.value))
@@ -223,6 +244,13 @@ impl Catalog {
     fn write(&mut self, writes: Writes) {
         self.bytes = self.bytes_after(&writes);
         for (key, stored) in writes {
+            if let Some(keys) = self.keys_with_order.get_mut() {
+                if stored.as_ref().is_some_and(Stored::may_have_order) {
+                    keys.insert(key.clone());
+                } else {
+                    keys.remove(&key);
+                }
+            }
             match stored {
                 Some(stored) => self.entries.insert(key, stored),
                 None => self.entries.remove(&key),

@@ -16,7 +16,7 @@ use super::followers::MAX_SETS;
 use super::rules::{MAX_CATALOGS, check_proposal};
 use super::server::MAX_OPEN_READS;
 use super::state::MAX_HISTORY;
-use super::{CommandLog, LocalCatalogs, Overtaken};
+use super::{Catalogs, CommandLog, LocalCatalogs, Overtaken};
 
 /// The first name server never answers.
 impl NameServers for LocalCatalogs {
@@ -429,4 +429,26 @@ async fn a_read_does_not_wait_for_a_leader_that_has_vanished() {
             "{knows_old_leader}"
         );
     }
+}
+
+#[tokio::test]
+async fn only_the_entries_with_an_order_are_indexed_also_after_a_snapshot() {
+    const ORDERED: &str = r#"{"order":"broker-a:4"}"#;
+    let entries = ["topic/A", "topic/B"].map(|key| entry(key, 1, ORDERED));
+    let (server, client) = start([filler(10), entries.to_vec()].concat()).await;
+    let indexed = |catalogs: &Catalogs| {
+        let keys = catalogs.get("C").unwrap().keys_with_order();
+        Vec::from_iter(keys.iter().map(ToString::to_string))
+    };
+    assert_eq!(indexed(&server.catalogs().borrow()), ["topic/A", "topic/B"]);
+
+    let mut proposal = edit("topic/A", 1, None);
+    proposal.edit("topic/B", 1, Some("{}".to_owned()));
+    proposal.edit("topic/C", ABSENT, Some(ORDERED.to_owned()));
+    client.propose(&proposal).await.unwrap();
+    assert_eq!(indexed(&server.catalogs().borrow()), ["topic/C"]);
+
+    let snapshot = serde_json::to_string(&*server.catalogs().borrow()).unwrap();
+    let restored: Catalogs = serde_json::from_str(&snapshot).unwrap();
+    assert_eq!(indexed(&restored), ["topic/C"]);
 }
