@@ -147,13 +147,23 @@ impl Consensus {
 
     /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.
     pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
+        let mut within_limits_at = None;
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
+            // Measuring reads every command, so an unchanged log that was small enough is not measured again.
+            let position = self
+                .log
+                .read(|content| (content.committed, content.snapshot_end()));
+            if within_limits_at.replace(position) == Some(position) {
+                continue;
+            }
             // The triggers fail only if Raft has stopped, which `run_raft` reports.
             if self.log.read(needs_snapshot) {
+                within_limits_at = None;
                 let _ = raft.trigger().snapshot().await;
             }
             if let Some(index) = self.log.read(last_to_purge) {
+                within_limits_at = None;
                 let _ = raft.trigger().purge_log(index).await;
             }
         }
