@@ -6,6 +6,8 @@
 //! - Every 30 s by default: the whole table. Without `forceRegister`, normally only if a name server has another
 //!   version of it.
 //!
+//! A slave sends only the version of its table, because name servers take the topics of a set from its master.
+//!
 //! `name_servers` decides which server is due. `draining` restricts the topics of a broker that is being taken out of
 //! service, and `duplicate_master` detects two masters with one name. At shutdown, `unregister` waits for the task to
 //! end.
@@ -37,8 +39,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, LocalIdentity, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
-    Target, Timings, in_thread, name_servers_of,
+    Call, Identity, LocalIdentity, MASTER_ID, PeerError, Peers, RegistrationAnswer,
+    RegistrationExtras, Target, Timings, in_thread, name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -64,6 +66,9 @@ struct EncodedRegistration {
     bytes: Bytes,
     crc: i32,
     is_compressed: bool,
+    /// The `brokerId` of a slave that has left its topics out. The request must carry this id even if the broker has
+    /// become master since, or the name server would remove all its routes. The promotion registers again.
+    slave_id: Option<i64>,
 }
 
 /// Registers this broker at the name servers.
@@ -303,8 +308,7 @@ impl Registrar {
                 // With many topics, this takes some time.
                 let make = async || {
                     let registrar = self.clone();
-                    let make = move || registrar.encode(registrar.log.routed_topics());
-                    in_thread(make).await
+                    in_thread(move || registrar.encode_full()).await
                 };
                 match full_body.get_or_try_init(make).await {
                     Ok(body) => body.clone(),
@@ -407,6 +411,22 @@ impl Registrar {
         }
     }
 
+    /// Builds the body of a full registration.
+    fn encode_full(&self) -> EncodedRegistration {
+        let broker_id = self.config.get().broker.broker_id;
+        if broker_id == MASTER_ID {
+            return self.encode(self.log.routed_topics());
+        }
+        let only_version = FullTopicTable {
+            data_version: self.topics.version(),
+            topic_config_table: BTreeMap::new(),
+        };
+        EncodedRegistration {
+            slave_id: Some(broker_id),
+            ..self.encode(only_version)
+        }
+    }
+
     /// Builds a registration's body. Restricts the topics by `brokerPermission`, and further if the broker set is being
     /// taken out of service. Compresses the body if that is configured or it is too long.
     fn encode(&self, mut topics: FullTopicTable) -> EncodedRegistration {
@@ -430,6 +450,7 @@ impl Registrar {
             crc: body_crc(&bytes),
             bytes: bytes.into(),
             is_compressed,
+            slave_id: None,
         }
     }
 
@@ -441,7 +462,7 @@ impl Registrar {
             broker_addr: &address,
             cluster_name: &identity.cluster,
             ha_server_addr: &identity.ha_address,
-            broker_id: self.config.get().broker.broker_id,
+            broker_id: body.slave_id.unwrap_or(self.config.get().broker.broker_id),
             compressed: body.is_compressed,
             body_crc32: body.crc,
         };

@@ -123,6 +123,24 @@ impl NameServer {
 }
 
 #[tokio::test]
+async fn a_slave_registers_without_its_topics() {
+    let server = NameServer::default();
+    let handle = server.start();
+    let name_server = format!("namesrvAddr={}", handle.local_addr());
+    let slave = Harness::start(&[&name_server, "brokerRole=SLAVE", "brokerId=1"]).await;
+    until_async("a registration", async || {
+        server
+            .codes()
+            .contains(&request::REGISTER_BROKER)
+            .then_some(())
+    })
+    .await;
+    let table = server.registered().topic_config_serialize_wrapper;
+    assert!(table.topic_config_table.is_empty());
+    slave.stop().await;
+}
+
+#[tokio::test]
 async fn the_unregistration_waits_for_the_answer_to_the_last_registration() {
     let server = NameServer::default();
     let handle = server.start();
