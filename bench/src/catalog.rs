@@ -4,10 +4,10 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command as Process;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use minimq_protocol::body::{BrokerReplicasInfo, TopicConfig, TopicRouteData, TopicsToSet};
+use minimq_protocol::body::{BrokerReplicasInfo, TopicConfig};
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::map::{Status, StatusQuery};
 use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
@@ -23,17 +23,16 @@ use crate::ratios::{
     ROUNDS_PER_START, measure_alternately, print_comparison, print_comparison_header,
     print_median_ratios, wait_until_idle,
 };
-use crate::suite::{Server, TempFolder};
+use crate::suite::{Server, TempFolder, wait_for};
+use crate::topic::{bulk_creation, master_in_route, route_request};
 
 /// The cluster that gets the catalog.
 const CLUSTER: &str = "DefaultCluster";
 /// A second cluster on the same name servers, without a catalog.
 const PLAIN_CLUSTER: &str = "PlainCluster";
 const NAME_SERVERS: usize = 3;
-const TOPICS_PER_REQUEST: usize = 1_000;
 /// For the sets that get no load. By default each broker allocates 2 GiB.
 const SMALL_LOG: &str = "mappedFileSizeCommitLog=16777216";
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Cluster<'o> {
     options: &'o CatalogOptions,
@@ -51,16 +50,6 @@ struct NewSet {
     name: String,
     broker: Server,
     ready_ms: f64,
-}
-
-fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if started.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(10)),
-            outcome => return outcome.with_context(|| format!("waited {TIMEOUT:?} for {what}")),
-        }
-    }
 }
 
 fn ms_since(started: Instant) -> f64 {
@@ -119,20 +108,12 @@ impl<'o> Cluster<'o> {
             let brokers = brokers.collect::<anyhow::Result<_>>()?;
             cluster.sets.push(BrokerSet { name, brokers });
         }
-        let topics = Vec::from_iter(
-            (0..options.topics).map(|number| TopicConfig::new(topic_name(number)).into()),
-        );
+        let topics =
+            Vec::from_iter((0..options.topics).map(|number| TopicConfig::new(topic_name(number))));
         for set in &cluster.sets {
             let master = cluster.wait_for_master(set)?;
-            for topics in topics.chunks(TOPICS_PER_REQUEST) {
-                let body = TopicsToSet {
-                    topics: topics.to_vec(),
-                }
-                .to_wire();
-                call_once(
-                    master,
-                    &Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST).with_body(body),
-                )?;
+            for request in bulk_creation(&topics) {
+                call_once(master, &request)?;
             }
         }
         Ok(cluster)
@@ -174,13 +155,7 @@ impl<'o> Cluster<'o> {
 
     /// Looks up a set's master in the route of the topic that is named after the set. Every set has such a topic.
     fn routed_master(&self, set: &str) -> anyhow::Result<SocketAddr> {
-        let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", set);
-        let route = TopicRouteData::from_json(&self.ask_name_servers(&request)?.body)?;
-        let master = route
-            .broker_datas
-            .first()
-            .and_then(|set| set.broker_addrs.get(&0));
-        Ok(master.context("the route has no master")?.parse()?)
+        master_in_route(&self.ask_name_servers(&route_request(set))?)
     }
 
     /// Waits until all brokers of the set are in sync and the route has a master. Returns the master's address.

@@ -11,6 +11,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use rustix::fs::{Advice, fadvise};
 
+use crate::endpoint::Endpoint;
 use crate::frames::{FIRST_OPAQUE, RequestFactory, count_records};
 use crate::measure::Report;
 use crate::options::{ColdOptions, CommonOptions, SendOptions};
@@ -31,7 +32,7 @@ pub struct ColdResult {
 #[derive(Debug)]
 struct Reader<'l> {
     options: &'l ColdOptions,
-    requests: RequestFactory,
+    endpoint: Endpoint,
     topic: String,
     peer: Peer,
     messages_read: u64,
@@ -41,16 +42,12 @@ struct Reader<'l> {
 
 impl<'l> Reader<'l> {
     fn connect(options: &'l ColdOptions, topic: String) -> anyhow::Result<Self> {
-        let common = &options.common;
+        let endpoint = Endpoint::of(&options.common);
         Ok(Self {
             options,
-            requests: RequestFactory {
-                serialize: common.headers.into(),
-                queues: common.queues,
-                size: common.size,
-            },
+            peer: endpoint.connect()?,
+            endpoint,
             topic,
-            peer: Peer::connect(common.addr)?,
             messages_read: 0,
             finished_queues: 0,
         })
@@ -59,7 +56,7 @@ impl<'l> Reader<'l> {
     fn send_first_pulls(&mut self) -> anyhow::Result<()> {
         for queue_id in 0..i32::from(self.options.common.queues) {
             let (position, out) = ((queue_id, 0), &mut self.peer.output);
-            enqueue_pull(&self.requests, &self.topic, position, self.options.max, out);
+            enqueue_pull(&self.endpoint, &self.topic, position, self.options, out);
         }
         self.peer.flush()
     }
@@ -68,7 +65,7 @@ impl<'l> Reader<'l> {
     fn handle_answers(&mut self) -> anyhow::Result<()> {
         let Self {
             options,
-            requests,
+            endpoint,
             topic,
             peer,
             messages_read,
@@ -93,7 +90,7 @@ impl<'l> Reader<'l> {
                 }
                 code => bail!("a pull was answered {code}: {}", answer.remark()),
             };
-            enqueue_pull(requests, topic, (queue_id, offset), options.max, out);
+            enqueue_pull(endpoint, topic, (queue_id, offset), options, out);
             Ok(())
         })?;
         if !is_open {
@@ -113,15 +110,16 @@ impl<'l> Reader<'l> {
 /// Appends a pull request to `out`. Its opaque (request id) encodes the queue id, so that the answer identifies the
 /// queue.
 fn enqueue_pull(
-    requests: &RequestFactory,
+    endpoint: &Endpoint,
     topic: &str,
     (queue_id, offset): (i32, i64),
-    max: u16,
+    options: &ColdOptions,
     out: &mut Vec<u8>,
 ) {
-    let mut command = requests.pull(topic, queue_id, offset, max, None);
+    let mut command =
+        RequestFactory::of(&options.common).pull(topic, queue_id, offset, options.max, None);
     command.opaque = FIRST_OPAQUE + queue_id;
-    out.extend_from_slice(&command.to_frame());
+    out.extend_from_slice(&endpoint.signed(command).to_frame());
 }
 
 /// Removes a store's log and the files of a topic's queues from the page cache, so that reading them accesses the disk.

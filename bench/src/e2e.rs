@@ -10,10 +10,11 @@ use minimq_protocol::frame;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::message::split_records;
 
+use crate::endpoint::Endpoint;
 use crate::frames::{FIRST_OPAQUE, RequestFactory};
 use crate::measure::{Meter, Report};
 use crate::options::{CommonOptions, E2eOptions, SendOptions};
-use crate::peer::{Peer, Poller};
+use crate::peer::Poller;
 use crate::send::{Phases, Schedule, Senders};
 
 /// Timeout of a long poll.
@@ -32,19 +33,15 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
         );
     }
     let mut senders = Senders::connect(&SendOptions::plain(common, 1024))?;
-    let requests = RequestFactory {
-        serialize: common.headers.into(),
-        queues: common.queues,
-        size: common.size,
-    };
+    let endpoint = Endpoint::of(common);
     let mut poller = Poller::new()?;
     let mut consumers = Vec::new();
     for queue_id in 0..i32::from(common.queues) {
-        let mut peer = Peer::connect(common.addr)?;
+        let mut peer = endpoint.connect()?;
         poller.add_peer(&peer, consumers.len())?;
         // To start after the existing messages, first pull at a huge offset. The broker answers with the queue's end
         // offset, where the next pull then starts.
-        enqueue_pull(&requests, common, queue_id, i64::MAX / 2, &mut peer.output);
+        enqueue_pull(&endpoint, common, queue_id, i64::MAX / 2, &mut peer.output);
         peer.flush()?;
         consumers.push(peer);
     }
@@ -54,10 +51,9 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
     let origin = Instant::now();
     let delay = Duration::from_millis(common.delay_ms.unwrap_or(0).into());
     let mut send_meter = Meter::new(None)?;
-    let mut receive_meter = Meter::new(common.pid)?;
+    let mut receive_meter = Meter::new(common.pids.clone())?;
     let mut schedule = Schedule::new(options.rate);
     let mut phases = Phases::new(common);
-    let mut connection = 0;
     let mut ready = Vec::new();
     loop {
         let now = Instant::now();
@@ -66,17 +62,10 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
         }
         // Send the messages that are due. If they have a delivery delay, add it to the timestamp, so that the delay
         // does not count as latency.
-        while let Some(scheduled_at) = schedule.pop_due(now) {
-            connection = (connection + 1) % senders.len();
-            let stamp = (scheduled_at + delay)
-                .saturating_duration_since(origin)
-                .as_nanos() as u64;
-            if !senders.try_enqueue(connection, scheduled_at, Some(stamp)) {
-                schedule.put_back(scheduled_at);
-                break;
-            }
-            senders.flush(connection)?;
-        }
+        senders.send_due(&mut schedule, now, |scheduled_at| {
+            let stamp = (scheduled_at + delay).saturating_duration_since(origin);
+            Some(stamp.as_nanos() as u64)
+        })?;
         // Handle answers until the next send is due.
         ready.clear();
         ready.extend(
@@ -96,7 +85,7 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
             let open = peer.read_frames(|frame, out| {
                 let queue_and_offset = handle_pull_answer(frame, origin, &mut receive_meter)?;
                 enqueue_pull(
-                    &requests,
+                    &endpoint,
                     common,
                     queue_and_offset.0,
                     queue_and_offset.1,
@@ -151,13 +140,13 @@ fn handle_pull_answer(
 /// Appends a long poll of a queue to `out`. The opaque (request id) encodes the queue id, so that the answer identifies
 /// its queue.
 fn enqueue_pull(
-    requests: &RequestFactory,
+    endpoint: &Endpoint,
     common: &CommonOptions,
     queue_id: i32,
     offset: i64,
     out: &mut Vec<u8>,
 ) {
-    let mut command = requests.pull(
+    let mut command = RequestFactory::of(common).pull(
         &common.topic,
         queue_id,
         offset,
@@ -165,5 +154,5 @@ fn enqueue_pull(
         Some(SUSPEND_MS),
     );
     command.opaque = FIRST_OPAQUE + queue_id;
-    out.extend_from_slice(&command.to_frame());
+    out.extend_from_slice(&endpoint.signed(command).to_frame());
 }

@@ -14,6 +14,8 @@ use minimq_protocol::message::RecordFields;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId, SerializeType};
 
+use crate::options::CommonOptions;
+
 /// The first opaque. All opaques have ten digits, so that one can overwrite another in a JSON header without changing
 /// its length.
 pub const FIRST_OPAQUE: i32 = 1_000_000_000;
@@ -92,6 +94,17 @@ impl Template {
     }
 }
 
+/// Like [`Template::put_stamped`], for a request that has yet to be signed and encoded.
+pub(crate) fn stamped(request: &Command, number: u32, stamp: u64) -> Command {
+    let mut body = request.body.to_vec();
+    if let Some(field) = body.first_chunk_mut() {
+        *field = stamp.to_be_bytes();
+    }
+    let mut request = request.clone().with_body(body);
+    request.opaque = FIRST_OPAQUE + number as i32;
+    request
+}
+
 /// Builds the requests of a benchmark run.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestFactory {
@@ -104,6 +117,14 @@ pub struct RequestFactory {
 }
 
 impl RequestFactory {
+    pub(crate) fn of(common: &CommonOptions) -> Self {
+        Self {
+            serialize: common.headers.into(),
+            queues: common.queues,
+            size: common.size,
+        }
+    }
+
     /// Builds a request that sends `batch` messages.
     pub fn send(&self, topic: &str, queue_id: i32, batch: u32) -> anyhow::Result<Command> {
         self.send_with(topic, queue_id, batch, "")

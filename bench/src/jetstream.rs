@@ -26,12 +26,7 @@ pub fn run(options: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
         json!({ "ack_policy": "none" }),
     )?;
     let mut draining = Meter::new(options.pid)?;
-    while draining.messages < options.messages {
-        let max_messages = (options.messages - draining.messages).min(256) as i32;
-        let got = nats.receive(max_messages, Duration::from_secs(10), false)?;
-        ensure!(got > 0, "only {} messages have arrived", draining.messages);
-        draining.messages += got;
-    }
+    nats.drain(options.messages, &mut draining)?;
     Ok([sending, draining.report("pull")?])
 }
 
@@ -178,6 +173,17 @@ impl Nats {
             let batch = first..count.min(first + 256);
             batch.clone().try_for_each(|_| nats.publish(stream, 0))?;
             batch.clone().try_for_each(|_| nats.read_confirmation())?;
+        }
+        Ok(())
+    }
+
+    /// Consumes `count` messages in pulls of 256, without acknowledgements.
+    pub(crate) fn drain(&mut self, count: u64, meter: &mut Meter) -> anyhow::Result<()> {
+        while meter.messages < count {
+            let max_messages = (count - meter.messages).min(256) as i32;
+            let got = self.receive(max_messages, Duration::from_secs(10), false)?;
+            ensure!(got > 0, "only {} messages have arrived", meter.messages);
+            meter.messages += got;
         }
         Ok(())
     }

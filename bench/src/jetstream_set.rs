@@ -16,7 +16,7 @@ use crate::send::{Phases, Schedule};
 
 const STREAM: &str = "Bench";
 /// Matches the `send` benchmark with 8 connections of 32 requests in flight each.
-const IN_FLIGHT: usize = 256;
+const IN_FLIGHT: u32 = 256;
 /// Matches the `e2e` benchmark with four connections.
 const IN_FLIGHT_AT_RATE: usize = 4096;
 /// How long new servers may take to form their cluster.
@@ -25,44 +25,98 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Without `options.rate`, measures throughput: publishes as fast as the stream confirms. With a rate, publishes at
 /// that rate and measures the latency until a consumer has each message.
 pub fn run(options: &JetstreamSetOptions) -> anyhow::Result<Report> {
-    let leader = create_stream(&options.servers)?;
-    let mut producer = Nats::connect(leader)?;
-    let mut meter = Meter::new(None)?;
-    let mut phases = Phases::with_durations(options.warmup, options.seconds);
-    let Some(rate) = options.rate else {
-        // The second argument of `publish` is a timestamp for the body, which this mode does not use.
-        (0..IN_FLIGHT).try_for_each(|_| producer.publish(STREAM, 0))?;
+    let stream = Stream {
+        leader: create_stream(&options.servers)?,
+        pids: Vec::new(),
+        warmup: options.warmup,
+        seconds: options.seconds,
+    };
+    match options.rate {
+        Some(rate) => stream.end_to_end(rate),
+        None => stream.send(IN_FLIGHT),
+    }
+}
+
+/// A replicated stream, and how its loads are measured.
+pub(crate) struct Stream {
+    pub(crate) leader: SocketAddr,
+    /// The processes whose CPU time is reported.
+    pub(crate) pids: Vec<u32>,
+    pub(crate) warmup: Duration,
+    pub(crate) seconds: Duration,
+}
+
+impl Stream {
+    pub(crate) fn send(&self, in_flight: u32) -> anyhow::Result<Report> {
+        let mut producer = Nats::connect(self.leader)?;
+        let mut meter = Meter::new(self.pids.clone())?;
+        let mut phases = Phases::with_durations(self.warmup, self.seconds);
+        // The second argument of `publish` is a timestamp for the body, which this load does not use.
+        (0..in_flight).try_for_each(|_| producer.publish(STREAM, 0))?;
         while phases.should_continue(Instant::now(), &mut meter)? {
             producer.read_confirmation()?;
             meter.messages += 1;
             producer.publish(STREAM, 0)?;
         }
-        return meter.report("send");
-    };
-    // The cheapest consumer: it acknowledges nothing, and its state is not replicated.
-    let config = json!({ "ack_policy": "none", "deliver_policy": "new", "num_replicas": 1, "mem_storage": true });
-    let mut consumer = Nats::consumer(leader, STREAM, STREAM, config)?;
-    consumer.request_messages(i32::MAX, options.warmup + options.seconds * 2)?;
-    let (origin, has_ended) = (Instant::now(), AtomicBool::new(false));
-    let mut consume = || {
-        while phases.should_continue(Instant::now(), &mut meter)? {
-            let scheduled_at = Duration::from_nanos(consumer.read_stamp()?);
-            meter.record_latency(origin.elapsed().saturating_sub(scheduled_at));
-            meter.messages += 1;
-        }
-        Ok(())
-    };
-    std::thread::scope(|scope| {
-        let sending = scope.spawn(|| send_at_rate(producer, rate, origin, &has_ended));
-        let consumed = consume();
-        has_ended.store(true, Ordering::Relaxed);
-        sending.join().expect("a load does not panic").and(consumed)
-    })?;
-    meter.report("end to end")
+        meter.report("send")
+    }
+
+    pub(crate) fn end_to_end(&self, rate: u32) -> anyhow::Result<Report> {
+        let producer = Nats::connect(self.leader)?;
+        let mut consumer = self.create_consumer("new")?;
+        consumer.request_messages(i32::MAX, self.warmup + self.seconds * 2)?;
+        let mut meter = Meter::new(self.pids.clone())?;
+        let mut phases = Phases::with_durations(self.warmup, self.seconds);
+        let (origin, has_ended) = (Instant::now(), AtomicBool::new(false));
+        let mut consume = || {
+            while phases.should_continue(Instant::now(), &mut meter)? {
+                let scheduled_at = Duration::from_nanos(consumer.read_stamp()?);
+                meter.record_latency(origin.elapsed().saturating_sub(scheduled_at));
+                meter.messages += 1;
+            }
+            Ok(())
+        };
+        std::thread::scope(|scope| {
+            let sending = scope.spawn(|| send_at_rate(producer, rate, origin, &has_ended));
+            let consumed = consume();
+            has_ended.store(true, Ordering::Relaxed);
+            sending.join().expect("a load does not panic").and(consumed)
+        })?;
+        let report = meter.report("end to end");
+        self.delete_consumer().and(report)
+    }
+
+    /// Consumes the whole stream.
+    pub(crate) fn drain(&self) -> anyhow::Result<Report> {
+        let info =
+            Nats::connect(self.leader)?.call(&format!("STREAM.INFO.{STREAM}"), &json!({}))?;
+        let count = info["state"]["messages"]
+            .as_u64()
+            .context("the stream has no count of messages")?;
+        let mut consumer = self.create_consumer("all")?;
+        let mut meter = Meter::new(self.pids.clone())?;
+        consumer.drain(count, &mut meter)?;
+        let report = meter.report("pull");
+        self.delete_consumer().and(report)
+    }
+
+    /// Creates the cheapest consumer: it acknowledges nothing, and its state is not replicated.
+    fn create_consumer(&self, deliver_policy: &str) -> anyhow::Result<Nats> {
+        let config = json!({ "ack_policy": "none", "deliver_policy": deliver_policy, "num_replicas": 1, "mem_storage": true });
+        Nats::consumer(self.leader, STREAM, STREAM, config)
+    }
+
+    /// Deletes the consumer, so that the next load does not resume at its position.
+    fn delete_consumer(&self) -> anyhow::Result<()> {
+        let subject = format!("CONSUMER.DELETE.{STREAM}.{STREAM}");
+        Nats::connect(self.leader)?
+            .call(&subject, &json!({}))
+            .map(drop)
+    }
 }
 
 /// Creates the stream and returns its leader's address. Clients connect there, so that no message needs forwarding.
-fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
+pub(crate) fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     let config = json!({ "name": STREAM, "subjects": [STREAM], "storage": "file", "num_replicas": servers.len() });
     let started = Instant::now();
     let stream = loop {

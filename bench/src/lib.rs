@@ -5,14 +5,16 @@
 //! - `echo`: the reference server, which only appends its input to a file.
 //! - `send`, `pull`, `e2e` and `cold`: the basic workloads, called loads. `suite` runs them all and prints a table.
 //! - `pairs`: loads that are compared with a baseline. `builds` compares two builds of the broker.
+//! - `nodes`: three default nodes beside three JetStream servers, also on slow disks, and a large cluster.
 //! - `production`: loads under production conditions, such as replication with fsync.
 //! - `archive`, `catalog` (cluster-wide metadata), `consume`, `dedup`, `filter`, `proxy`, `quotas`, `receive`,
 //!   `replication` and `timers`: benchmarks of single features.
 //! - `jetstream`, `jetstream_set` and `bare_grpc`: comparisons with NATS JetStream and with a minimal gRPC server.
 //! - `numbered` and `ordered`: clients for the deduplication and scaling test scripts.
 //! - `measure`, `ratios` and `output`: collecting, comparing and printing results.
-//! - Helpers: `frames` (pre-encoded requests), `peer` (non-blocking connections), `grpc` (a minimal client), `member`
-//!   (a common consumer interface), `noise` (random bodies) and `topic` (topic creation).
+//! - Helpers: `frames` (pre-encoded requests), `peer` (non-blocking connections), `endpoint` (TLS and signatures),
+//!   `grpc` (a minimal client), `member` (a common consumer interface), `noise` (random bodies) and `topic` (topic
+//!   creation).
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.
@@ -36,6 +38,7 @@ pub mod dedup;
 pub mod e2e;
 #[doc(hidden)]
 pub mod echo;
+mod endpoint;
 #[doc(hidden)]
 pub mod filter;
 #[doc(hidden)]
@@ -50,6 +53,8 @@ mod layers;
 #[doc(hidden)]
 pub mod measure;
 mod member;
+#[doc(hidden)]
+pub mod nodes;
 mod noise;
 #[doc(hidden)]
 pub mod numbered;

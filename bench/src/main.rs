@@ -44,6 +44,7 @@ fn run(options: Options) -> anyhow::Result<()> {
             let reports = minimq_bench::jetstream::run(&args)?.map(|report| report.to_json());
             return print_line(format_args!("{}", serde_json::json!(reports)));
         }
+        Mode::Nodes(args) => return minimq_bench::nodes::run(&args),
         Mode::Production(args) => return minimq_bench::production::run(&args),
         Mode::JetstreamSet(args) => (minimq_bench::jetstream_set::run(&args)?, true),
         Mode::Consume(args) => (minimq_bench::consume::run(&args)?, args.json),

@@ -10,7 +10,7 @@ use serde_json::json;
 /// Clock ticks a second in `/proc/PID/stat`: fixed in the kernel's interface.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Processor time of a process, seconds.
+/// Processor time of a process, seconds. It includes the threads that have ended, and has steps of 10 ms.
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
@@ -21,6 +21,11 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let mut next = || ticks.next().and_then(|field| field.parse::<f64>().ok());
     let (user, system) = (next().context(path.clone())?, next().context(path)?);
     Ok((user + system) / TICKS_PER_SECOND)
+}
+
+/// Processor time of several processes together, seconds.
+pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
+    pids.iter().copied().map(cpu_seconds).sum()
 }
 
 /// A line of `/proc/PID/status` in KiB.
@@ -56,12 +61,24 @@ impl Memory {
             peak: line("VmHWM"),
         })
     }
+
+    /// Adds up the current memory use of several processes.
+    pub(crate) fn total(pids: &[u32]) -> anyhow::Result<Self> {
+        let mut total = Self::default();
+        for pid in pids {
+            let memory = Self::of(*pid)?;
+            total.rss_anon += memory.rss_anon;
+            total.rss_file += memory.rss_file;
+            total.peak += memory.peak;
+        }
+        Ok(total)
+    }
 }
 
 /// Counters of a run. They are reset at the end of the warm-up.
 #[derive(Debug)]
 pub struct Meter {
-    pid: Option<u32>,
+    pids: Vec<u32>,
     started: Instant,
     server_cpu_at_start: f64,
     generator_cpu_at_start: f64,
@@ -75,12 +92,13 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Starts measuring. `pid` is the server's process, if its CPU time and memory should be reported.
-    pub fn new(pid: Option<u32>) -> anyhow::Result<Self> {
+    /// Starts measuring. `pids` are the server processes whose CPU time and memory should be reported.
+    pub fn new(pids: impl IntoIterator<Item = u32>) -> anyhow::Result<Self> {
+        let pids = Vec::from_iter(pids);
         Ok(Self {
-            pid,
             started: Instant::now(),
-            server_cpu_at_start: pid.map_or(Ok(0.0), cpu_seconds)?,
+            server_cpu_at_start: total_cpu_seconds(&pids)?,
+            pids,
             generator_cpu_at_start: cpu_seconds(std::process::id())?,
             messages: 0,
             failures: 0,
@@ -96,7 +114,7 @@ impl Meter {
         *self = Self {
             failures,
             first_failure: first,
-            ..Self::new(self.pid)?
+            ..Self::new(self.pids.clone())?
         };
         Ok(())
     }
@@ -118,12 +136,12 @@ impl Meter {
         let seconds = self.started.elapsed().as_secs_f64();
         let per_million = |cpu: f64| cpu * 1e6 / (self.messages.max(1)) as f64;
         let generator_cpu = cpu_seconds(std::process::id())? - self.generator_cpu_at_start;
-        let server = match self.pid {
-            Some(pid) => Some(ServerUsage {
-                cpu_per_million: per_million(cpu_seconds(pid)? - self.server_cpu_at_start),
-                memory: Memory::of(pid)?,
+        let server = match self.pids.as_slice() {
+            [] => None,
+            pids => Some(ServerUsage {
+                cpu_per_million: per_million(total_cpu_seconds(pids)? - self.server_cpu_at_start),
+                memory: Memory::total(pids)?,
             }),
-            None => None,
         };
         Ok(Report {
             workload,
@@ -138,7 +156,7 @@ impl Meter {
     }
 }
 
-/// What the server's process used.
+/// What the server processes used together.
 #[derive(Debug, Clone, Copy)]
 pub struct ServerUsage {
     /// Seconds of processor time for a million messages.

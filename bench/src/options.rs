@@ -82,6 +82,73 @@ pub enum Mode {
     Production(ProductionOptions),
     /// Sends to a stream with a replica on each server of a NATS cluster.
     JetstreamSet(JetstreamSetOptions),
+    /// Measures three default nodes with TLS and users, also beside three NATS JetStream servers.
+    Nodes(NodesOptions),
+}
+
+/// Options of `nodes`.
+#[derive(Debug, Args)]
+pub struct NodesOptions {
+    /// What to measure.
+    #[arg(default_values = ["slow-rate", "slow-latency", "light-load", "full-load", "tail", "scrub", "idle"])]
+    pub(crate) parts: Vec<NodesPart>,
+    /// The folder with the programs minimq and mqbroker.
+    #[arg(long)]
+    pub(crate) programs: PathBuf,
+    /// The program nats-server. Its servers sync each message, and have neither TLS nor users.
+    #[arg(long)]
+    pub(crate) nats: Option<PathBuf>,
+    /// Where stores are made and removed again.
+    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    pub(crate) folder: PathBuf,
+    /// The first of 180 free ports on loopback.
+    #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65000))]
+    pub(crate) port: u16,
+    /// How often each figure is measured.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rounds: u32,
+    /// Length of each measured part. `idle` takes 5 times as long, and the fixed rate of `large` 35 times.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    #[command(flatten)]
+    pub(crate) large: LargeOptions,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of the part `large`")]
+pub(crate) struct LargeOptions {
+    /// Topics of 8 queues.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) topics: u32,
+    /// Connections that send.
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) connections: u16,
+    /// Length of the log. Each of the three nodes has a copy. With 0, each queue gets one message.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(..=100_000))]
+    pub(crate) gigabytes: u64,
+    /// Messages a second at the fixed rate, and while nodes fail.
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) rate: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum NodesPart {
+    /// The rate with 4,096 sends in flight, if each sync takes 2 ms longer. Needs strace.
+    SlowRate,
+    /// The latency from end to end at 2,000 messages a second, if each sync takes 2 ms longer. Needs strace.
+    SlowLatency,
+    /// CPU and latency at 2,000 messages a second with a consumer.
+    LightLoad,
+    /// Rate and CPU with 256 sends in flight, also of three plain brokers, and a drain.
+    FullLoad,
+    /// The slowest sends at half of the highest rate.
+    Tail,
+    /// Sends with and without the scrub.
+    Scrub,
+    /// CPU and memory without clients.
+    Idle,
+    /// Many topics and connections, and a long log: sends, a failover, a restart, and the replacement of a machine.
+    Large,
 }
 
 /// Options of `production`.
@@ -351,9 +418,15 @@ pub struct CommonOptions {
     /// Load before it that is not counted.
     #[arg(long, default_value = "1", value_parser = seconds)]
     pub warmup: Duration,
-    /// Process whose processor time and memory are shown.
+    /// Connects with TLS, and accepts any certificate.
     #[arg(long)]
-    pub pid: Option<u32>,
+    pub tls: bool,
+    /// Signs the requests. The account must be allowed to create topics.
+    #[arg(long, num_args = 2, value_names = ["ACCESS_KEY", "SECRET_KEY"])]
+    pub account: Vec<String>,
+    /// Processes whose processor time and memory are added up and shown, separated by commas.
+    #[arg(long = "pid", value_delimiter = ',')]
+    pub pids: Vec<u32>,
     /// Prints JSON.
     #[arg(long)]
     pub json: bool,
@@ -384,12 +457,6 @@ pub struct SendOptions {
     /// Sends random bodies, which do not compress.
     #[arg(long, conflicts_with_all = ["batch", "account", "distinct"])]
     pub random: bool,
-    /// Connects with TLS, and accepts any certificate.
-    #[arg(long)]
-    pub tls: bool,
-    /// Signs the requests. The account must be allowed to create topics.
-    #[arg(long, num_args = 2, value_names = ["ACCESS_KEY", "SECRET_KEY"])]
-    pub account: Vec<String>,
     /// Names this broker in each request, and creates no topics. RocketMQ's remoting proxy needs both.
     #[arg(long)]
     pub broker_name: Option<String>,
@@ -406,8 +473,6 @@ impl SendOptions {
             rate: None,
             distinct: false,
             random: false,
-            tls: false,
-            account: Vec::new(),
             broker_name: None,
         }
     }

@@ -18,6 +18,10 @@ use rustix::time::{
 
 /// Minimum free space in the input buffer before each read.
 const MIN_READ_SPACE: usize = 256 * 1024;
+/// The same with TLS, which yields about one record for each read. Thousands of connections thus need little memory.
+const MIN_TLS_READ_SPACE: usize = 16 * 1024;
+
+type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
 
 /// A non-blocking connection with its input and output buffers.
 #[derive(Debug)]
@@ -58,6 +62,7 @@ impl Peer {
         let (tls, stream) = tls_handshake(addr)?.into_parts();
         Ok(Self {
             tls: Some(tls),
+            input: vec![0; MIN_TLS_READ_SPACE],
             ..Self::new(stream)?
         })
     }
@@ -97,8 +102,12 @@ impl Peer {
             on_frames(frames, &mut self.output)?;
             self.input.copy_within(whole_frames_len..self.filled, 0);
             self.filled -= whole_frames_len;
-            if self.input.len() < next_frame_len + MIN_READ_SPACE {
-                self.input.resize(next_frame_len + MIN_READ_SPACE, 0);
+            let read_space = match self.tls {
+                Some(_) => MIN_TLS_READ_SPACE,
+                None => MIN_READ_SPACE,
+            };
+            if self.input.len() < next_frame_len + read_space {
+                self.input.resize(next_frame_len + read_space, 0);
             }
             // A short read has drained the socket, and new data causes another event. TLS may have more buffered, so it
             // reads on until `WouldBlock`.
@@ -178,9 +187,15 @@ impl BlockingClient {
     }
 }
 
+impl BlockingClient<TlsStream> {
+    pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
+        Ok(Self(std::io::BufReader::new(tls_handshake(addr)?)))
+    }
+}
+
 impl<S: Read + Write> BlockingClient<S> {
     /// As `call`, but an answer with a code other than 0 is an error.
-    fn call_expecting_success(&mut self, command: &Command) -> anyhow::Result<Command> {
+    pub(crate) fn call_expecting_success(&mut self, command: &Command) -> anyhow::Result<Command> {
         let answer = self.call(command)?;
         if answer.code != response::SUCCESS {
             bail!("code {}: {}", answer.code, answer.remark());
@@ -219,12 +234,7 @@ pub fn call_once(addr: SocketAddr, command: &Command) -> anyhow::Result<Command>
     BlockingClient::connect(addr)?.call_expecting_success(command)
 }
 
-/// As [`call_once`], with TLS.
-pub(crate) fn call_once_with_tls(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
-    BlockingClient(std::io::BufReader::new(tls_handshake(addr)?)).call_expecting_success(command)
-}
-
-fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
+pub(crate) fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
@@ -232,9 +242,7 @@ fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
 }
 
 /// Connects and completes a TLS handshake. Accepts any certificate.
-fn tls_handshake(
-    addr: SocketAddr,
-) -> anyhow::Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>> {
+pub(crate) fn tls_handshake(addr: SocketAddr) -> anyhow::Result<TlsStream> {
     let mut stream = connect_blocking(addr)?;
     let config = minimq_remoting::ClientTls::default().to_rustls()?;
     let mut tls = rustls::ClientConnection::new(config, addr.ip().into())?;

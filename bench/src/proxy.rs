@@ -16,7 +16,7 @@ use minimq_proxy::wire::{self, Resource, Time};
 use prost::Message;
 
 use crate::grpc::Channel;
-use crate::measure::{Memory, cpu_seconds};
+use crate::measure::{Memory, total_cpu_seconds};
 use crate::options::ProxyOptions;
 use crate::output::print_line;
 use crate::peer::call_once;
@@ -298,13 +298,7 @@ impl System {
         messages_per_client: u64,
         load: fn(&mut Channel, u64) -> anyhow::Result<()>,
     ) -> anyhow::Result<[f64; 2]> {
-        let cpu = || {
-            self.pids
-                .iter()
-                .copied()
-                .map(cpu_seconds)
-                .sum::<anyhow::Result<f64>>()
-        };
+        let cpu = || total_cpu_seconds(&self.pids);
         let (before, started, count) = (
             cpu()?,
             Instant::now(),

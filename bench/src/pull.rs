@@ -9,10 +9,11 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::{Command, frame};
 
+use crate::endpoint::Endpoint;
 use crate::frames::{FIRST_OPAQUE, RequestFactory, count_records};
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, SendOptions};
-use crate::peer::{Peer, Poller};
+use crate::peer::Poller;
 use crate::send;
 
 /// The progress of one queue. Its pulls carry the opaque (request id) `FIRST_OPAQUE + id`.
@@ -24,16 +25,22 @@ struct Queue {
 }
 
 fn enqueue_pull(
-    requests: &RequestFactory,
+    endpoint: &Endpoint,
     options: &PullOptions,
     queue: &mut Queue,
     offset: i64,
     out: &mut Vec<u8>,
 ) {
     queue.pull_sent_at = Instant::now();
-    let mut command = requests.pull(&options.common.topic, queue.id, offset, options.max, None);
+    let mut command = RequestFactory::of(&options.common).pull(
+        &options.common.topic,
+        queue.id,
+        offset,
+        options.max,
+        None,
+    );
     command.opaque = FIRST_OPAQUE + queue.id;
-    out.extend_from_slice(&command.to_frame());
+    out.extend_from_slice(&endpoint.signed(command).to_frame());
 }
 
 /// Runs the load: fills the queues, then empties them.
@@ -46,16 +53,12 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
         };
         send::fill(&fill_options, options.prefill)?;
     }
-    let requests = RequestFactory {
-        serialize: common.headers.into(),
-        queues: common.queues,
-        size: common.size,
-    };
+    let endpoint = Endpoint::of(common);
     let connections = usize::from(common.connections.min(common.queues));
     let mut poller = Poller::new()?;
     let mut peers = Vec::new();
     for number in 0..connections {
-        let peer = Peer::connect(common.addr)?;
+        let peer = endpoint.connect()?;
         poller.add_peer(&peer, number)?;
         peers.push(peer);
     }
@@ -66,12 +69,12 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
             ended: false,
         })
         .collect();
-    let mut meter = Meter::new(common.pid)?;
+    let mut meter = Meter::new(common.pids.clone())?;
     // Send each queue's first pull. Each answer then triggers the next pull, until the queue ends or the time is up.
     for (number, queue) in queues.iter_mut().enumerate() {
         let peer = number % connections;
         if let Some(peer) = peers.get_mut(peer) {
-            enqueue_pull(&requests, options, queue, 0, &mut peer.output);
+            enqueue_pull(&endpoint, options, queue, 0, &mut peer.output);
             peer.flush()?;
         }
     }
@@ -95,11 +98,11 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
                 match answer.code {
                     response::SUCCESS => {
                         meter.messages += count_records(body);
-                        enqueue_pull(&requests, options, queue, header?.next_begin_offset, out);
+                        enqueue_pull(&endpoint, options, queue, header?.next_begin_offset, out);
                     }
                     response::PULL_NOT_FOUND => queue.ended = true,
                     response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
-                        enqueue_pull(&requests, options, queue, header?.next_begin_offset, out);
+                        enqueue_pull(&endpoint, options, queue, header?.next_begin_offset, out);
                     }
                     code => {
                         queue.ended = true;

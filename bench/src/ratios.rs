@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::measure::cpu_seconds;
+use crate::measure::total_cpu_seconds;
 use crate::output::print_line;
 use crate::suite::median_and_range;
 
@@ -110,16 +110,10 @@ pub(crate) fn systems_in_turn<T>(
 /// would slow the next system.
 pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let period = Duration::from_millis(200);
-    let total_cpu_seconds = || {
-        pids.iter()
-            .copied()
-            .map(cpu_seconds)
-            .sum::<anyhow::Result<f64>>()
-    };
     for _ in 0..50 {
-        let before = total_cpu_seconds()?;
+        let before = total_cpu_seconds(pids)?;
         std::thread::sleep(period);
-        if total_cpu_seconds()? - before < period.as_secs_f64() / 5.0 {
+        if total_cpu_seconds(pids)? - before < period.as_secs_f64() / 5.0 {
             break;
         }
     }
@@ -159,7 +153,7 @@ pub(crate) fn print_ratios<const N: usize>(
     print_row::<N>(&name, std::array::from_fn(cell))
 }
 
-fn print_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
+pub(crate) fn print_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
     print_line(format_args!("| {name} | {} |", cells.join(" | ")))
 }
 

@@ -7,14 +7,15 @@ use std::ops::RangeFrom;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
+use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_remoting::{Credentials, RequestSigner};
 
-use crate::frames::{FIRST_OPAQUE, RequestFactory, Template, parse_summary};
+use crate::endpoint::Endpoint;
+use crate::frames::{FIRST_OPAQUE, RequestFactory, Template, parse_summary, stamped};
 use crate::measure::{Meter, Report};
 use crate::noise::RandomBodies;
 use crate::options::{CommonOptions, SendOptions};
-use crate::peer::{Peer, Poller, call_once, call_once_with_tls};
+use crate::peer::{Peer, Poller};
 
 /// The run ends with an error if there is no answer for this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,10 +30,30 @@ struct Sender {
     free_slots: Vec<u32>,
 }
 
+impl Sender {
+    fn connect(endpoint: &Endpoint, in_flight: u32) -> anyhow::Result<Self> {
+        Ok(Self {
+            peer: endpoint.connect()?,
+            scheduled_times: vec![Instant::now(); in_flight as usize],
+            free_slots: (0..in_flight).rev().collect(),
+        })
+    }
+
+    fn in_flight(&self) -> usize {
+        self.scheduled_times.len() - self.free_slots.len()
+    }
+}
+
 /// All connections of a run.
 #[derive(Debug)]
 pub struct Senders {
     senders: Vec<Sender>,
+    /// The connection that was last used at a fixed rate.
+    last_connection: usize,
+    endpoint: Endpoint,
+    /// With an account: the unsigned request of each template. A signature covers the body, so each stamped request
+    /// needs its own.
+    unsigned_requests: Vec<Command>,
     /// A pre-encoded send request for each queue of each topic.
     templates: Vec<Template>,
     /// Index of the next request's template. Queues and topics are used round-robin.
@@ -48,74 +69,75 @@ impl Senders {
     /// Creates the topics and connects.
     pub fn connect(options: &SendOptions) -> anyhow::Result<Self> {
         let common = &options.common;
+        let topics = match options.topics {
+            1 => vec![common.topic.clone()],
+            count => Vec::from_iter((0..count).map(|number| format!("{}{number}", common.topic))),
+        };
+        // A broker name means that the target is RocketMQ's remoting proxy, through which no topics are created.
+        if options.broker_name.is_none() {
+            let (endpoint, requests) = (Endpoint::of(common), RequestFactory::of(common));
+            for topic in &topics {
+                endpoint
+                    .call(requests.create_topic(topic))
+                    .with_context(|| format!("cannot create topic {topic}"))?;
+            }
+        }
+        Self::for_topics(options, &topics)
+    }
+
+    /// Connects, to send to these existing topics instead of those in the options.
+    pub(crate) fn for_topics(options: &SendOptions, topics: &[String]) -> anyhow::Result<Self> {
+        let common = &options.common;
         if options.distinct && common.size < size_of::<u64>() {
             bail!("--distinct needs a --size of at least 8");
         }
         // Start at the current time, so that the bodies differ from those of earlier runs.
         let first_number = UNIX_EPOCH.elapsed()?.as_nanos() as u64;
-        let requests = RequestFactory {
-            serialize: common.headers.into(),
-            queues: common.queues,
-            size: common.size,
-        };
+        let (endpoint, requests) = (Endpoint::of(common), RequestFactory::of(common));
         // In RocketMQ's properties, U+0002 separates pairs, and U+0001 separates a name from its value.
         let timer_property = match (common.delay_ms, common.deliver_ms) {
             (Some(ms), _) => format!("\u{2}TIMER_DELAY_MS\u{1}{ms}"),
             (_, Some(ms)) => format!("\u{2}TIMER_DELIVER_MS\u{1}{ms}"),
             (None, None) => String::new(),
         };
-        let signed = |mut command| {
-            if let [access_key, secret_key] = &options.account[..] {
-                Credentials::new(access_key, secret_key).sign(&mut command);
-            }
-            command
-        };
-        let call = if options.tls {
-            call_once_with_tls
-        } else {
-            call_once
-        };
-        let mut templates = Vec::new();
-        for number in 0..options.topics {
-            let topic = match options.topics {
-                1 => common.topic.clone(),
-                _ => format!("{}{number}", common.topic),
-            };
-            // A broker name means that the target is RocketMQ's remoting proxy, through which no topics are created.
-            if options.broker_name.is_none() {
-                call(common.addr, &signed(requests.create_topic(&topic)))
-                    .with_context(|| format!("cannot create topic {topic}"))?;
-            }
+        let (mut templates, mut unsigned_requests) = (Vec::new(), Vec::new());
+        for topic in topics {
             for queue in 0..i32::from(common.queues) {
                 let mut command =
-                    requests.send_with(&topic, queue, options.batch, &timer_property)?;
+                    requests.send_with(topic, queue, options.batch, &timer_property)?;
                 if let Some(name) = &options.broker_name {
                     // `n` is the header field for the broker name (`bname`) in the compact send header.
                     command = command.with_ext("n", name.as_str());
                 }
-                templates.push(Template::new(signed(command))?);
+                if endpoint.signs() {
+                    unsigned_requests.push(command.clone());
+                }
+                templates.push(Template::new(endpoint.signed(command))?);
             }
         }
         let senders = (0..common.connections)
-            .map(|_| {
-                Ok(Sender {
-                    peer: match options.tls {
-                        true => Peer::connect_with_tls(common.addr)?,
-                        false => Peer::connect(common.addr)?,
-                    },
-                    scheduled_times: vec![Instant::now(); options.in_flight as usize],
-                    free_slots: (0..options.in_flight).rev().collect(),
-                })
-            })
+            .map(|_| Sender::connect(&endpoint, options.in_flight))
             .collect::<anyhow::Result<_>>()?;
         Ok(Self {
             senders,
+            last_connection: 0,
+            endpoint,
+            unsigned_requests,
             templates,
             next_template: 0,
             random_bodies: options.random.then(|| RandomBodies::new(common.size)),
             batch_size: u64::from(options.batch),
             body_counter: options.distinct.then_some(first_number..),
         })
+    }
+
+    /// Moves all connections to another broker, and forgets the requests in flight.
+    pub(crate) fn reconnect(&mut self, endpoint: Endpoint) -> anyhow::Result<()> {
+        for sender in &mut self.senders {
+            *sender = Sender::connect(&endpoint, sender.scheduled_times.len() as u32)?;
+        }
+        self.endpoint = endpoint;
+        Ok(())
     }
 
     /// Registers the connections with `poller`. Connection `n` gets the token `first + n`.
@@ -159,7 +181,13 @@ impl Senders {
         }
         // The slot number goes into the opaque (request id), by which `take_answers` finds the slot again.
         match stamp.or_else(|| self.body_counter.as_mut()?.next()) {
-            Some(stamp) => template.put_stamped(slot, stamp, &mut sender.peer.output),
+            Some(stamp) => match self.unsigned_requests.get(next_template) {
+                Some(request) => {
+                    let request = self.endpoint.signed(stamped(request, slot, stamp));
+                    sender.peer.output.extend_from_slice(&request.to_frame());
+                }
+                None => template.put_stamped(slot, stamp, &mut sender.peer.output),
+            },
             None => template.put(slot, &mut sender.peer.output),
         }
         if let Some(random_bodies) = &mut self.random_bodies {
@@ -167,6 +195,55 @@ impl Senders {
         }
         self.next_template = (next_template + 1) % self.templates.len();
         true
+    }
+
+    /// Sends all requests that are due in one write, on the next connection. Those for which it has no slots go to the
+    /// following connections. `stamp` gives the start of a body from the request's scheduled time.
+    pub(crate) fn send_due(
+        &mut self,
+        schedule: &mut Schedule,
+        now: Instant,
+        stamp: impl Fn(Instant) -> Option<u64>,
+    ) -> anyhow::Result<()> {
+        let mut due = schedule.pop_due(now);
+        for _ in 0..self.len() {
+            if due.is_none() {
+                break;
+            }
+            self.last_connection = (self.last_connection + 1) % self.len();
+            while let Some(time) = due
+                && self.try_enqueue(self.last_connection, time, stamp(time))
+            {
+                due = schedule.pop_due(now);
+            }
+            self.flush(self.last_connection)?;
+        }
+        if let Some(time) = due {
+            schedule.put_back(time);
+        }
+        Ok(())
+    }
+
+    /// Waits for the answers to all requests in flight, which may be the slowest of a run.
+    pub(crate) fn await_answers(&mut self, meter: &mut Meter) -> anyhow::Result<()> {
+        let mut poller = Poller::new()?;
+        // A new poller reports every writable socket once, which would delay the answers if all were registered.
+        for (connection, sender) in self.senders.iter().enumerate() {
+            if sender.in_flight() > 0 {
+                poller.add_peer(&sender.peer, connection)?;
+            }
+        }
+        let started = Instant::now();
+        while self.senders.iter().any(|sender| sender.in_flight() > 0) {
+            if started.elapsed() > ANSWER_TIMEOUT {
+                bail!("no answer for {} s", ANSWER_TIMEOUT.as_secs());
+            }
+            for connection in poller.wait(Duration::from_millis(100))? {
+                self.take_answers(connection, meter)?;
+                self.flush(connection)?;
+            }
+        }
+        Ok(())
     }
 
     /// Queues requests until the connection has no free slot.
@@ -226,14 +303,16 @@ impl Senders {
 /// Runs the benchmark: at a fixed rate if the options give one, otherwise in a closed loop.
 pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
     let mut senders = Senders::connect(options)?;
+    let mut meter = Meter::new(options.common.pids.clone())?;
+    let mut phases = Phases::new(&options.common);
+    let should_continue = |now, meter: &mut Meter| phases.should_continue(now, meter);
     match options.rate {
-        Some(rate) => run_at_fixed_rate(&mut senders, options, rate),
+        Some(rate) => {
+            open_loop(&mut senders, rate, &mut meter, should_continue)?;
+            meter.report("send at a fixed rate")
+        }
         None => {
-            let mut meter = Meter::new(options.common.pid)?;
-            let mut phases = Phases::new(&options.common);
-            closed_loop(&mut senders, &mut meter, |now, meter| {
-                phases.should_continue(now, meter)
-            })?;
+            closed_loop(&mut senders, &mut meter, should_continue)?;
             meter.report("send")
         }
     }
@@ -295,7 +374,7 @@ pub fn fill(options: &SendOptions, count: u64) -> anyhow::Result<u64> {
 }
 
 /// Keeps the maximum number of requests in flight on all connections while `should_continue` returns true.
-fn closed_loop(
+pub(crate) fn closed_loop(
     senders: &mut Senders,
     meter: &mut Meter,
     mut should_continue: impl FnMut(Instant, &mut Meter) -> anyhow::Result<bool>,
@@ -372,10 +451,9 @@ impl Schedule {
 
     /// How long to sleep before the next request. The last `SPIN_TIME` is spent busy-waiting, because a virtual
     /// machine's timers fire up to some tenths of a millisecond late, which would count as server latency. If the
-    /// interval is no longer than `SPIN_TIME`, there is no busy-waiting, since it would take a whole core from the
-    /// server.
+    /// interval is short, there is no busy-waiting, since it would take much of a core from the server.
     pub fn sleep_time(&self, now: Instant) -> Duration {
-        let spin_time = if self.interval > SPIN_TIME {
+        let spin_time = if self.interval >= MIN_INTERVAL_FOR_SPIN {
             SPIN_TIME
         } else {
             Duration::ZERO
@@ -393,32 +471,26 @@ impl Schedule {
 
 /// How long before a request's scheduled time the generator stops sleeping and busy-waits.
 const SPIN_TIME: Duration = Duration::from_micros(60);
+/// Limits the busy-waiting to an eighth of a core.
+const MIN_INTERVAL_FOR_SPIN: Duration = SPIN_TIME.saturating_mul(8);
 
-fn run_at_fixed_rate(
+/// Sends `rate` requests a second while `should_continue` returns true.
+pub(crate) fn open_loop(
     senders: &mut Senders,
-    options: &SendOptions,
     rate: u32,
-) -> anyhow::Result<Report> {
-    let mut meter = Meter::new(options.common.pid)?;
+    meter: &mut Meter,
+    mut should_continue: impl FnMut(Instant, &mut Meter) -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
     let mut poller = Poller::new()?;
     senders.register(&poller, 0)?;
     let mut schedule = Schedule::new(rate);
-    let mut phases = Phases::new(&options.common);
-    let mut connection = 0;
     let mut ready = Vec::new();
     loop {
         let now = Instant::now();
-        if !phases.should_continue(now, &mut meter)? {
-            return meter.report("send at a fixed rate");
+        if !should_continue(now, meter)? {
+            return Ok(());
         }
-        while let Some(scheduled_at) = schedule.pop_due(now) {
-            connection = (connection + 1) % senders.len();
-            if !senders.try_enqueue(connection, scheduled_at, None) {
-                schedule.put_back(scheduled_at);
-                break;
-            }
-            senders.flush(connection)?;
-        }
+        senders.send_due(&mut schedule, now, |_| None)?;
         ready.clear();
         ready.extend(
             poller.wait(
@@ -428,7 +500,7 @@ fn run_at_fixed_rate(
             )?,
         );
         for ready_connection in &ready {
-            senders.take_answers(*ready_connection, &mut meter)?;
+            senders.take_answers(*ready_connection, meter)?;
             senders.flush(*ready_connection)?;
         }
     }
@@ -436,7 +508,10 @@ fn run_at_fixed_rate(
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+    use crate::options::{Mode, Options};
 
     #[test]
     fn a_schedule_is_even_and_skips_no_request() {
@@ -457,9 +532,38 @@ mod tests {
     }
 
     #[test]
+    fn due_requests_fill_one_connection_before_the_next_and_none_is_lost() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let line = format!(
+            "minimq-bench send --connections 3 --in-flight 4 --addr {}",
+            listener.local_addr().unwrap()
+        );
+        let Mode::Send(options) = Options::parse_from(line.split(' ')).mode else {
+            panic!("no send");
+        };
+        let mut senders = Senders::for_topics(&options, &["T".into()]).unwrap();
+        let mut schedule = Schedule::new(1000);
+        let begin = schedule.started;
+        let ms = |n| begin + Duration::from_millis(n);
+        for (now, expected) in [
+            (2, [0, 3, 0]),
+            (2, [0, 3, 0]),
+            (7, [1, 3, 4]),
+            (20, [4, 4, 4]),
+        ] {
+            senders.send_due(&mut schedule, ms(now), |_| None).unwrap();
+            assert_eq!(
+                Vec::from_iter(senders.senders.iter().map(Sender::in_flight)),
+                expected
+            );
+        }
+        assert_eq!(schedule.pop_due(ms(20)), Some(ms(12)));
+    }
+
+    #[test]
     fn a_fast_schedule_sleeps_between_its_requests() {
-        let mut schedule = Schedule::new(20_000);
+        let mut schedule = Schedule::new(10_000);
         let begin = schedule.pop_due(schedule.started).unwrap();
-        assert_eq!(schedule.sleep_time(begin), Duration::from_micros(50));
+        assert_eq!(schedule.sleep_time(begin), Duration::from_micros(100));
     }
 }

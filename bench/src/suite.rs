@@ -91,6 +91,27 @@ const ROWS: [Row; 13] = [
     },
 ];
 
+/// Keys with which a broker takes sends on a disk that is nearly full.
+pub(crate) const NO_DISK_LIMITS: [&str; 2] = [
+    "diskSpaceWarningLevelRatio=100",
+    "diskSpaceCleanForciblyRatio=100",
+];
+
+/// Repeats an attempt until it succeeds, for two minutes at most.
+pub(crate) fn wait_for<T>(
+    what: &str,
+    mut attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if started.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(10)),
+            outcome => return outcome.with_context(|| format!("waited {TIMEOUT:?} for {what}")),
+        }
+    }
+}
+
 /// A server process, stopped when dropped.
 pub(crate) struct Server {
     process: Child,
@@ -169,6 +190,41 @@ impl Server {
         Ok((server, addrs))
     }
 
+    /// Starts a server whose address is known, and does not wait for it.
+    pub(crate) fn spawn(
+        mut command: Command,
+        folder: TempFolder,
+        addr: SocketAddr,
+    ) -> anyhow::Result<Self> {
+        let process = command
+            .spawn()
+            .with_context(|| format!("cannot start {command:?}"))?;
+        Ok(Self {
+            process,
+            command,
+            addr,
+            startup_time: Duration::ZERO,
+            folder,
+        })
+    }
+
+    /// Kills the process, and keeps its folder.
+    pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
+        self.process.kill()?;
+        self.process.wait()?;
+        Ok(())
+    }
+
+    /// Starts a killed server again, and does not wait for it.
+    pub(crate) fn respawn(&mut self) -> anyhow::Result<()> {
+        self.process = self.command.spawn()?;
+        Ok(())
+    }
+
+    pub(crate) fn has_ended(&mut self) -> anyhow::Result<bool> {
+        Ok(self.process.try_wait()?.is_some())
+    }
+
     /// Ends the process, and passes its folder to the caller, so that dropping `self` does not remove it.
     fn stop(&mut self, signal: Signal) -> anyhow::Result<TempFolder> {
         kill_process(Pid::from_child(&self.process), signal)?;
@@ -230,13 +286,11 @@ impl Server {
             "bindAddress=127.0.0.1",
             "brokerIP1=127.0.0.1",
             "listenPort=0",
-            "diskSpaceWarningLevelRatio=100",
-            "diskSpaceCleanForciblyRatio=100",
             &format!("storePathRootDir={}", folder.0.display()),
         ] {
             command.args(["--set", pair]);
         }
-        for pair in settings {
+        for pair in NO_DISK_LIMITS.iter().chain(settings) {
             command.args(["--set", pair]);
         }
         Ok(command)

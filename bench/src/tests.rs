@@ -111,7 +111,7 @@ async fn every_mode_loads_a_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn signed_sends_load_a_broker_that_enforces_tls_and_accounts() {
+async fn signed_requests_load_a_broker_that_enforces_tls_and_accounts() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let accounts = folder.path().join("plain_acl.yml");
     std::fs::write(&accounts, crate::pairs::ACCOUNTS).unwrap();
@@ -119,11 +119,17 @@ async fn signed_sends_load_a_broker_that_enforces_tls_and_accounts() {
         .with(["tls.server.mode=enforcing", "aclEnable=true"])
         .set("aclFile", accounts.display());
     let mut broker = LocalBroker::start(keys).await;
-    let line = format!(
-        "send --tls --account BenchAccount bench-secret --addr {}",
-        broker.addr()
-    );
-    let loading = tokio::task::spawn_blocking(move || is_sound(&line, &run(&line)));
+    let addr = broker.addr();
+    let loading = tokio::task::spawn_blocking(move || {
+        for mode in [
+            "send",
+            "pull --prefill 0",
+            "e2e --rate 200 --queues 2 --topic Waiting",
+        ] {
+            let line = format!("{mode} --tls --account BenchAccount bench-secret --addr {addr}");
+            is_sound(&line, &run(&line));
+        }
+    });
     loading.await.unwrap();
     broker.stop().await;
 }

@@ -1,13 +1,19 @@
-//! Creates a benchmark topic on one broker. Its attributes are given in RocketMQ's syntax, where `+key=value` sets one,
-//! as in `+dedup.window=120`.
+//! Creates benchmark topics, and finds their master.
 
 use std::net::SocketAddr;
 
-use minimq_protocol::SerializeType;
+use anyhow::Context;
+use minimq_protocol::body::{TopicConfig, TopicRouteData, TopicsToSet};
+use minimq_protocol::code::request;
+use minimq_protocol::{Command, SerializeType};
 
 use crate::frames::RequestFactory;
 use crate::peer::call_once;
 
+const TOPICS_PER_REQUEST: usize = 1_000;
+
+/// Creates a topic on one broker. Its attributes are given in RocketMQ's syntax, where `+key=value` sets one, as in
+/// `+dedup.window=120`.
 pub(crate) fn create_topic(
     broker: SocketAddr,
     topic: &str,
@@ -24,4 +30,27 @@ pub(crate) fn create_topic(
         .create_topic(topic)
         .with_ext("attributes", attributes);
     call_once(broker, &request).map(drop)
+}
+
+/// The requests that create many topics at a master.
+pub(crate) fn bulk_creation(topics: &[TopicConfig]) -> impl Iterator<Item = Command> {
+    topics.chunks(TOPICS_PER_REQUEST).map(|chunk| {
+        let topics = chunk.iter().cloned().map(Into::into).collect();
+        Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST)
+            .with_body(TopicsToSet { topics }.to_wire())
+    })
+}
+
+pub(crate) fn route_request(topic: &str) -> Command {
+    Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic)
+}
+
+/// The master of the first broker set in a name server's answer to [`route_request`].
+pub(crate) fn master_in_route(answer: &Command) -> anyhow::Result<SocketAddr> {
+    let route = TopicRouteData::from_json(&answer.body)?;
+    let master = route
+        .broker_datas
+        .first()
+        .and_then(|set| set.broker_addrs.get(&0));
+    Ok(master.context("the route has no master")?.parse()?)
 }
