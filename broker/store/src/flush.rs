@@ -6,11 +6,11 @@
 //!
 //! *Group commit.* Senders that get their answers together tend to send again together. If the next sync started with
 //! the first of them, the others would just miss it and wait for two syncs. So after answering N senders, the flush
-//! thread waits until N are waiting again, but for at most half the duration of a sync. A lone sender is never delayed,
-//! nor is a sender that arrives at an idle store.
+//! thread waits until N are waiting again, but for at most half the duration of a sync. It does not wait for a lone sender,
+//! or if a group has already formed during the sync, as under a steady stream of independent senders.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
-//! hangs.
+//! hangs. A third thread writes the checkpoint, so that no sender waits for that file's sync.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -38,9 +38,6 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wait for a group commit is at most the duration of the last sync divided by this.
 const GROUP_WAIT_DIVISOR: u32 = 2;
-/// The flush thread spins for this first part of the wait, because being woken would take as long. Then it sleeps, so
-/// that the senders can use the processor.
-const GROUP_SPIN_TIME: Duration = Duration::from_micros(50);
 /// The thread waits for more senders for at most this long.
 const MAX_GROUP_WAIT: Duration = Duration::from_micros(500);
 
@@ -137,6 +134,11 @@ impl Settings {
     }
 }
 
+/// Whether the next sync should wait for the `answered` senders of the last one to send again.
+fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
+    answered > 1 && waiting < answered / 2
+}
+
 /// Flushes the log of one store.
 pub(crate) struct Flusher {
     log: Arc<CommitLog>,
@@ -154,6 +156,8 @@ pub(crate) struct Flusher {
     group_target: AtomicUsize,
     group_complete: Signal,
     stop: AtomicBool,
+    /// Wakes the checkpoint thread when the flusher stops.
+    stopped: Signal,
     /// Wakes the deadline thread when the earliest deadline or the settings change, or the flusher stops.
     deadline_wakeup: Condvar,
     /// Only one flush runs at a time.
@@ -188,6 +192,7 @@ impl Flusher {
             group_target: AtomicUsize::new(usize::MAX),
             group_complete: Signal::default(),
             stop: AtomicBool::new(false),
+            stopped: Signal::default(),
             deadline_wakeup: Condvar::new(),
             flushing: Mutex::default(),
         }
@@ -212,17 +217,16 @@ impl Flusher {
 
     /// Starts the threads.
     pub(crate) fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, StoreError> {
-        let flush = Arc::clone(self);
-        let deadlines = Arc::clone(self);
-        let failed = |error| StoreError::io("store-flush", "start thread", error);
-        let thread = |name: &str| std::thread::Builder::new().name(name.into());
+        let start = |name: &str, run: fn(&Self)| {
+            let flusher = Arc::clone(self);
+            let thread = std::thread::Builder::new().name(name.into());
+            let started = thread.spawn(move || run(&flusher));
+            started.map_err(|error| StoreError::io(name, "start thread", error))
+        };
         Ok(vec![
-            thread("store-flush")
-                .spawn(move || flush.run())
-                .map_err(failed)?,
-            thread("store-deadline")
-                .spawn(move || deadlines.run_deadlines())
-                .map_err(failed)?,
+            start("store-flush", Self::run)?,
+            start("store-deadline", Self::run_deadlines)?,
+            start("store-log-ckpt", Self::run_checkpoints)?,
         ])
     }
 
@@ -232,6 +236,7 @@ impl Flusher {
         self.stop.store(true, Ordering::Release);
         self.log.flush_requested().notify();
         self.group_complete.notify();
+        self.stopped.notify();
         self.deadline_wakeup.notify_all();
     }
 
@@ -395,12 +400,11 @@ impl Flusher {
         answered
     }
 
-    /// The loop of the flush thread: gathers senders, waits for a request or the next periodic check, flushes if
-    /// needed, and writes the checkpoint about once a second.
+    /// The loop of the flush thread: gathers senders, waits for a request or the next periodic check, and flushes if
+    /// needed.
     fn run(&self) {
         let mut last_check = Instant::now();
         let mut last_flush = last_check;
-        let mut last_checkpoint = Instant::now();
         let (mut answered, mut sync_time) = (0, Duration::ZERO);
         while !self.stop.load(Ordering::Acquire) {
             self.wait_for_group(answered, sync_time);
@@ -422,22 +426,25 @@ impl Flusher {
                 answered = self.flush_monitored().answered;
                 sync_time = last_flush.elapsed();
             }
-            if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
-                last_checkpoint = Instant::now();
-                // A hung checkpoint write would block all flushes on this thread, so the monitor that detects a hung
-                // disk must see it too.
-                let sync = self.log.syncs.start(time_since_boot(), 0);
-                if let Err(error) = self.checkpoint.write_if_changed() {
-                    tracing::warn!(%error, "the checkpoint could not be written");
-                }
-                self.log.syncs.finish_untimed(sync);
+        }
+    }
+
+    /// The loop of the checkpoint thread.
+    fn run_checkpoints(&self) {
+        let is_stopped = || self.stop.load(Ordering::Acquire);
+        while !self.stopped.wait(CHECKPOINT_INTERVAL, is_stopped) {
+            // A write that hangs shows a hung disk even if no more messages arrive.
+            let sync = self.log.syncs.start(time_since_boot(), 0);
+            if let Err(error) = self.checkpoint.write_if_changed() {
+                tracing::warn!(%error, "the checkpoint could not be written");
             }
+            self.log.syncs.finish_untimed(sync);
         }
     }
 
     /// Waits a little until as many senders are waiting as were answered after the last sync, which took `sync_time`.
     fn wait_for_group(&self, answered: usize, sync_time: Duration) {
-        if answered == 0 {
+        if !is_worth_gathering(answered, self.waiter_count.load(Ordering::Acquire)) {
             return;
         }
         let limit = (sync_time / GROUP_WAIT_DIVISOR).min(MAX_GROUP_WAIT);
@@ -445,13 +452,6 @@ impl Flusher {
             self.waiter_count.load(Ordering::Acquire) >= answered
                 || self.stop.load(Ordering::Acquire)
         };
-        let started = Instant::now();
-        while started.elapsed() < GROUP_SPIN_TIME.min(limit) {
-            if is_complete() {
-                return;
-            }
-            std::hint::spin_loop();
-        }
         self.group_target.store(answered, Ordering::Release);
         self.group_complete.wait(limit, is_complete);
         self.group_target.store(usize::MAX, Ordering::Release);
@@ -527,6 +527,12 @@ mod tests {
         let mut config = StoreConfig::new("/s");
         change(&mut config);
         Settings::of(&config)
+    }
+
+    #[test]
+    fn a_sync_waits_neither_for_a_lone_sender_nor_if_a_group_has_formed() {
+        assert!(is_worth_gathering(2, 0) && is_worth_gathering(64, 3));
+        assert!(!is_worth_gathering(1, 0) && !is_worth_gathering(6, 4));
     }
 
     #[test]

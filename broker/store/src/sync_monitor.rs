@@ -83,8 +83,8 @@ impl SyncMonitor {
         }
     }
 
-    /// Ends a sync without recording its duration. For work that blocks the log's syncs, but says nothing about how
-    /// long they take.
+    /// Ends a sync without recording its duration. For work that can show a hung disk, but says nothing about how
+    /// long the log's syncs take.
     pub(crate) fn finish_untimed(&self, sync: RunningSync) {
         let running = &mut self.0.lock().running_deadlines;
         if let Some(index) = running.iter().position(|due| *due == sync.due) {
