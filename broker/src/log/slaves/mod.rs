@@ -62,7 +62,7 @@ pub struct Slaves {
     /// Fires when all slave connections are to be closed.
     pub(crate) closed: CancellationToken,
     state: Mutex<State, { rank::SLAVES }>,
-    /// Signals that the earliest deadline of the waiting sends has changed.
+    /// Signals that `State::next_expiry` has become earlier.
     deadline_changed: Notify,
     listen_error: Mutex<Option<String>>,
 }
@@ -76,6 +76,9 @@ struct State {
     /// Tracks which mini-MQ slaves are in sync, and limits the store's reads and writes accordingly.
     gate: ReplicationGate,
     waiting: WaitingSends,
+    /// When `expire` next looks for late sends. It stays set after those sends have finished, so that a stream of sends
+    /// wakes that task once for each timeout, and not once for each send.
+    next_expiry: Option<Instant>,
 }
 
 impl std::fmt::Debug for State {
@@ -463,9 +466,10 @@ impl Slaves {
             drop(state);
             return waiter(is_replicated);
         }
-        let has_earliest_deadline = state.waiting.add(end, deadline, waiter);
-        drop(state);
-        if has_earliest_deadline {
+        state.waiting.add(end, deadline, waiter);
+        if state.next_expiry.is_none_or(|next| deadline < next) {
+            state.next_expiry = Some(deadline);
+            drop(state);
             self.deadline_changed.notify_one();
         }
     }
@@ -473,7 +477,7 @@ impl Slaves {
     /// Fails waiting sends at their deadlines. Never returns.
     pub(crate) async fn expire(&self) {
         loop {
-            let first = self.state.lock().waiting.first_deadline();
+            let first = self.state.lock().next_expiry;
             let Some(first) = first else {
                 self.deadline_changed.notified().await;
                 continue;
@@ -483,7 +487,7 @@ impl Slaves {
                 () = tokio::time::sleep_until(first) => {}
                 () = self.deadline_changed.notified() => continue,
             }
-            let late = self.state.lock().waiting.take_expired(Instant::now());
+            let late = self.state.lock().take_expired();
             late.notify(false);
         }
     }
@@ -510,6 +514,13 @@ impl State {
         } else {
             self.rocketmq_acknowledged
         }
+    }
+
+    /// Removes the waiting sends whose deadline has passed.
+    fn take_expired(&mut self) -> FinishedSends {
+        let late = self.waiting.take_expired(Instant::now());
+        self.next_expiry = self.waiting.first_deadline();
+        late
     }
 
     /// Removes the waiting sends whose messages are replicated now.
@@ -594,6 +605,17 @@ mod tests {
             70
         );
         assert_eq!(slaves.highest_offset_sent_to(peer(2)), 0);
+    }
+
+    #[test]
+    fn only_an_earlier_deadline_wakes_the_task_that_fails_late_sends() {
+        let slaves = Slaves::default();
+        let wakes = |limit| {
+            note(&slaves, 5, limit);
+            slaves.fail_waiting();
+            futures_util::FutureExt::now_or_never(slaves.deadline_changed.notified()).is_some()
+        };
+        assert_eq!([FAR, FAR, FAR / 2].map(wakes), [true, false, true]);
     }
 
     #[tokio::test]

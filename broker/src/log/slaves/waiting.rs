@@ -29,8 +29,7 @@ impl FinishedSends {
 }
 
 impl WaitingSends {
-    /// Adds a send, and returns whether its deadline is now the earliest.
-    pub(crate) fn add(&mut self, end_offset: i64, deadline: Instant, waiter: Waiter) -> bool {
+    pub(crate) fn add(&mut self, end_offset: i64, deadline: Instant, waiter: Waiter) {
         // The new send goes to the back, unless the configured timeout has become shorter.
         let expires_no_later = |waiting: &WaitingSend| waiting.deadline <= deadline;
         let index = self.0.iter().rposition(expires_no_later);
@@ -41,7 +40,6 @@ impl WaitingSends {
             waiter,
         };
         self.0.insert(index, waiting);
-        index == 0
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -26,7 +26,7 @@ pub mod scanner;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering, fence};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -160,11 +160,17 @@ impl CommitLog {
         } else {
             self.max_offset()
         };
-        PhysicalOffset(
-            readable
-                .get()
-                .min(self.dispatch_cap.load(Ordering::Acquire)),
-        )
+        readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
+    }
+
+    /// Wakes the dispatcher after one of the two bounds of the dispatch limit has risen from `old_bound`, unless the
+    /// other bound holds the limit back.
+    fn notify_if_limit_passes(&self, old_bound: i64) {
+        // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
+        fence(Ordering::SeqCst);
+        if self.dispatch_limit().get() > old_bound {
+            self.grown.notify_after_fence();
+        }
     }
 
     pub(crate) fn is_sync_flush(&self) -> bool {
@@ -174,13 +180,11 @@ impl CommitLog {
     /// Does not dispatch messages beyond `cap`. With `SYNC_MASTER` this is the offset that a slave in sync has
     /// acknowledged. `None` removes the limit.
     pub fn set_dispatch_cap(&self, cap: Option<PhysicalOffset>) {
-        self.dispatch_cap
-            .store(cap.map_or(i64::MAX, PhysicalOffset::get), Ordering::Release);
-        self.grown.notify();
+        let cap = cap.map_or(i64::MAX, PhysicalOffset::get);
+        self.notify_if_limit_passes(self.dispatch_cap.swap(cap, Ordering::AcqRel));
     }
 
-    /// Notified when [`CommitLog::max_offset`], [`CommitLog::flushed_offset`] or [`CommitLog::dispatch_limit`] has
-    /// increased.
+    /// Notified when [`CommitLog::dispatch_limit`] has increased.
     #[must_use]
     pub fn grown(&self) -> &Signal {
         &self.grown
@@ -200,8 +204,11 @@ impl CommitLog {
 
     /// Notifies all threads that follow the log.
     pub(crate) fn notify_appended(&self) {
-        self.grown.notify();
-        self.extended.notify_after_fence();
+        self.extended.notify();
+        // With `SYNC_FLUSH`, the dispatcher has no work until the sync has ended.
+        if !self.sync_flush {
+            self.grown.notify_after_fence();
+        }
         self.notify_flusher();
     }
 
@@ -432,7 +439,8 @@ impl CommitLog {
 
     /// Records that everything below `end` is on disk.
     pub(crate) fn set_flushed(&self, end: i64) {
-        let bytes = end - self.flushed.fetch_max(end, Ordering::AcqRel);
+        let old_end = self.flushed.fetch_max(end, Ordering::AcqRel);
+        let bytes = end - old_end;
         // Only one flush runs at a time, so the average needs no atomic read-modify-write.
         let average = self.average_flush_bytes();
         self.average_flush_bytes.store(
@@ -440,7 +448,7 @@ impl CommitLog {
             Ordering::Relaxed,
         );
         self.assert_order();
-        self.grown.notify();
+        self.notify_if_limit_passes(old_end);
     }
 
     /// A moving average of the bytes per flush.
