@@ -28,9 +28,18 @@ pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().copied().map(cpu_seconds).sum()
 }
 
-/// A line of `/proc/PID/status` in KiB.
-fn status_kib(status: &str, name: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+/// The bytes that processes have made the kernel write to disk. 0 for a process whose count cannot be read.
+fn total_written_bytes(pids: &[u32]) -> u64 {
+    let written = |pid| {
+        let counts = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        proc_number(&counts, "write_bytes")
+    };
+    pids.iter().filter_map(written).sum()
+}
+
+/// The number in a named line of a file such as `/proc/PID/status`.
+fn proc_number(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim_start_matches(':')
         .split_whitespace()
         .next()?
@@ -54,7 +63,7 @@ impl Memory {
     pub fn of(pid: u32) -> anyhow::Result<Self> {
         let path = format!("/proc/{pid}/status");
         let status = std::fs::read_to_string(&path).context(path)?;
-        let line = |name| status_kib(&status, name).unwrap_or(0);
+        let line = |name| proc_number(&status, name).unwrap_or(0);
         Ok(Self {
             rss_anon: line("RssAnon"),
             rss_file: line("RssFile"),
@@ -81,6 +90,7 @@ pub struct Meter {
     pids: Vec<u32>,
     started: Instant,
     server_cpu_at_start: f64,
+    written_bytes_at_start: u64,
     generator_cpu_at_start: f64,
     /// Messages answered or received.
     pub messages: u64,
@@ -98,6 +108,7 @@ impl Meter {
         Ok(Self {
             started: Instant::now(),
             server_cpu_at_start: total_cpu_seconds(&pids)?,
+            written_bytes_at_start: total_written_bytes(&pids),
             pids,
             generator_cpu_at_start: cpu_seconds(std::process::id())?,
             messages: 0,
@@ -140,6 +151,8 @@ impl Meter {
             [] => None,
             pids => Some(ServerUsage {
                 cpu_per_million: per_million(total_cpu_seconds(pids)? - self.server_cpu_at_start),
+                written_bytes: total_written_bytes(pids)
+                    .saturating_sub(self.written_bytes_at_start),
                 memory: Memory::total(pids)?,
             }),
         };
@@ -161,6 +174,8 @@ impl Meter {
 pub struct ServerUsage {
     /// Seconds of processor time for a million messages.
     pub cpu_per_million: f64,
+    /// Bytes written to disk.
+    pub(crate) written_bytes: u64,
     /// Memory at the end.
     pub memory: Memory,
 }

@@ -9,7 +9,7 @@ use super::baselines::{JetStream, PlainMembers};
 use super::cluster::Cluster;
 use super::launch::{Launcher, SERVERS, SYNC_DELAY, Syncs};
 use super::system::{BODY_BYTES, Load, System, checked, run_in_turn};
-use super::table::{CORES, CPU_PER_MILLION, Metric, P50, P99, P99_9, RATE, Row};
+use super::table::{CORES, CPU_PER_MILLION, DISK_WRITES, Metric, P50, P99, P99_9, RATE, Row};
 use crate::measure::{Memory, Report, total_cpu_seconds};
 use crate::options::{NodesOptions, SendOptions};
 use crate::ratios::{measure_alternately, wait_until_idle};
@@ -117,7 +117,7 @@ fn compare_slow_syncs(
 pub(super) fn light_load(options: &NodesOptions) -> anyhow::Result<()> {
     let contestants = Contestants::start(options)?;
     let reports = run_in_turn(options, &contestants.systems(), LIGHT_LOAD)?;
-    print_beside_jetstream(LIGHT_LOAD_NAME, &[CORES, P50, P99], &reports)
+    print_beside_jetstream(LIGHT_LOAD_NAME, &[CORES, P50, P99, DISK_WRITES], &reports)
 }
 
 pub(super) fn full_load(options: &NodesOptions) -> anyhow::Result<()> {

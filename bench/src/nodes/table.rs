@@ -17,6 +17,11 @@ pub(super) const CPU_PER_MILLION: Metric = Metric::new("CPU s a million", cpu_pe
 pub(super) const CORES: Metric = Metric::new("CPU of all three, % of a core", |report| {
     cpu_per_million(report) / 1e6 * report.rate() * 100.0
 });
+pub(super) const DISK_WRITES: Metric = Metric::new("disk writes of all three, MB/s", |report| {
+    report.server.map_or(f64::NAN, |usage| {
+        usage.written_bytes as f64 / 1e6 / report.seconds
+    })
+});
 pub(super) const P50: Metric = Metric::new("p50, ms", |report| latency_ms(report, 50.0));
 pub(super) const P99: Metric = Metric::new("p99, ms", |report| latency_ms(report, 99.0));
 pub(super) const P99_9: Metric = Metric::new("p99.9, ms", |report| latency_ms(report, 99.9));

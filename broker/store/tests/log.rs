@@ -589,6 +589,76 @@ fn with_sync_flush_dispatch_stops_at_the_flushed_offset() {
 }
 
 #[test]
+fn the_dispatcher_is_woken_only_when_its_limit_rises() {
+    #[derive(Default)]
+    struct Woken(std::sync::atomic::AtomicBool);
+    impl std::task::Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (log, _) = open(&sync_config(), &simulated().1);
+    let begin = warm(&log);
+    // Waits until the flush thread has also sent its notification.
+    log.flush().unwrap();
+    let wakes = |act: &dyn Fn()| {
+        let woken = Arc::new(Woken::default());
+        log.log().grown().poll(&woken.clone().into(), || false);
+        act();
+        log.flush().unwrap();
+        woken.0.load(Ordering::Relaxed)
+    };
+    let append = || _ = append_one(&log, message("T", 0, b"m", "")).unwrap();
+    assert!(!wakes(&|| log.log().set_dispatch_cap(Some(begin))));
+    assert!(!wakes(&append), "the cap holds the message back");
+    assert!(wakes(&|| log.log().set_dispatch_cap(None)));
+    assert!(wakes(&append));
+}
+
+#[test]
+fn the_checkpoint_and_the_log_do_not_wait_for_each_others_syncs() {
+    let (raw, disk) = simulated();
+    let config = sync_config();
+    let (log, _) = open(&config, &disk);
+    warm(&log);
+    log.checkpoint().set_index_timestamp(77);
+    raw.hold_syncs(true);
+    append_one(&log, message("T", 0, b"m", "")).unwrap();
+    let path = config.store_path_root_dir.join("checkpoint");
+    let is_written = WAIT.attempt(|| raw.content(&path).unwrap()[16..24] == 77_i64.to_be_bytes());
+    raw.hold_syncs(false);
+    assert!(is_written.is_some());
+}
+
+/// Linux charges a page to the thread that makes it dirty.
+#[test]
+fn the_flush_of_a_small_message_writes_few_pages() {
+    const MESSAGES: u64 = 50;
+    let written_bytes = || -> Option<u64> {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+        let mut lines = counts.lines();
+        lines.find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = small_config(folder.path());
+    config.flush_disk_type = FlushDiskType::SyncFlush;
+    config.mapped_file_size_commit_log = 1 << 20;
+    let (log, _) = open(&config, &real());
+    warm(&log);
+    let Some(before) = written_bytes() else {
+        return minimq_testkit::skip("this system does not count a thread's writes");
+    };
+    for _ in 0..MESSAGES {
+        warm(&log);
+    }
+    let per_message = (written_bytes().unwrap() - before) / MESSAGES;
+    assert!(
+        per_message <= 4 * rustix::param::page_size() as u64,
+        "{per_message}"
+    );
+}
+
+#[test]
 fn background_flush_and_checkpoint_advance_by_themselves() {
     let (raw, disk) = simulated();
     let config = StoreConfig {

@@ -48,8 +48,11 @@ const STEP: i64 = 1 << 20;
 /// Every step ends at a multiple of this, which is the size of one write of zeros ([`io::write_zeros`]). The system
 /// then allocates, writes back and maps the memory in pieces of that size.
 const STEP_ALIGNMENT: i64 = io::ZEROS_LEN as i64;
-/// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced.
-const SYNCED_STEP: i64 = 4 << 20;
+/// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced. A flush may have to wait behind a whole step.
+const SYNCED_STEP: i64 = 512 << 10;
+/// Synced zeros are written in pieces of this size. Linux may cache each piece as one large page (a folio), and writes
+/// all of a mapped folio to disk if one byte has changed. So this is the least that a small flush writes.
+const SYNCED_PIECE: i64 = 4 << 10;
 /// From this average size of flushes on, synced zeros cost more time than they save.
 const LARGE_FLUSH: i64 = 32 << 10;
 /// A failed attempt to get a file or pages is repeated after this time.
@@ -493,7 +496,9 @@ impl Preallocator {
         if from >= to {
             return Ok(());
         }
-        write_zeros(file, from, to)?;
+        for at in (from..to).step_by(SYNCED_PIECE as usize) {
+            write_zeros(file, at, to.min(at + SYNCED_PIECE))?;
+        }
         if let Err(error) = file.open().map_err(refusal_of)?.sync_data() {
             // The kernel reports a write-back error only once, and this sync has consumed it. If the error concerned
             // appended messages, their own sync would now wrongly succeed. So the store must refuse further messages.
@@ -562,9 +567,8 @@ impl Preallocator {
     fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready_until.load(Ordering::Acquire);
         let position = self.log.max_offset().get();
-        let target = position
-            .saturating_add(ahead)
-            .max(self.requested_until.load(Ordering::Acquire));
+        let requested_until = self.requested_until.load(Ordering::Acquire);
+        let target = position.saturating_add(ahead).max(requested_until);
         // Appends wake this thread again when only half of `ahead` is left.
         self.wake_at.store(
             from.saturating_sub(ahead / 2).max(position),
@@ -577,7 +581,12 @@ impl Preallocator {
             return Ok(false);
         };
         let syncs_zeros = self.syncs_zeros();
-        let step = if syncs_zeros { SYNCED_STEP } else { STEP };
+        // An append that waits already gets all its pages with one sync.
+        let step = if syncs_zeros {
+            SYNCED_STEP.max(requested_until - from)
+        } else {
+            STEP
+        };
         let to = align_up((from + step).min(target)).min(file.end());
         let range = file.position_of(from) as usize..file.position_of(to) as usize;
         let how = if syncs_zeros {
