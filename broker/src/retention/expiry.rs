@@ -116,15 +116,15 @@ impl Retention {
     /// The topics that have a `reserve.time`, each with its retention in hours: the attribute, or the retention
     /// recorded for its archived messages if that is longer.
     pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
-        self.topics
-            .entries()
-            .1
-            .into_iter()
-            .filter_map(|(name, topic)| {
-                let hours = topic_retention_hours(&topic)?
-                    .max(self.log.tables().recorded_retention_hours(&name));
-                Some((name, hours))
-            })
+        let mut names = self
+            .topics
+            .names_where(|topic| topic_retention_hours(topic).is_some());
+        names.sort();
+        names.into_iter().filter_map(|name| {
+            let hours = self.topics.with_entry(&name, topic_retention_hours)??;
+            let recorded_hours = self.log.tables().recorded_retention_hours(&name);
+            Some((name, hours.max(recorded_hours)))
+        })
     }
 
     /// How many messages of a topic a retention time of `hours` would remove now. Blocks on the disk or the archive.
