@@ -27,6 +27,8 @@ ALLOWED_HIDDEN = {
     "minimq_store::io::Disk::create_private_folder",
     "minimq_store::io::Disk::file_caches",
     "minimq_store::io::DiskFile::read_at_uncached",
+    "minimq_store::io::DiskFile::start_writeback",
+    "minimq_store::io::DiskFile::trailing_hole",
 }
 
 Json = dict[str, Any]
