@@ -96,6 +96,8 @@ def main() -> None:
         parser.error("--rounds must be 1 or more")
     if not (target / "release/minimq-bench").exists():
         raise SystemExit("first run: cargo build --release --workspace --bins")
+    if options.folder.is_file():
+        parser.error("--folder names a file, and must name a folder")
     options.folder.mkdir(parents=True, exist_ok=True)
     figures = measure(target / "release", target / "compare", options.folder.resolve(), options.rounds)
     print(table(figures))
