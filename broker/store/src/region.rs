@@ -4,7 +4,7 @@
 //! A [`Region`] is divided by one number, `published`. Bytes below it never change again, and any thread may read them.
 //! Only the single [`RegionWriter`] reads or writes the bytes above it. After writing, it increases `published` with
 //! `Release`; readers load it with `Acquire`. So there is never a `&mut` to a published byte or a `&` to an unpublished
-//! one, and the rest of the crate needs no `unsafe`.
+//! one, and the users of a region need no `unsafe`.
 //!
 //! The compiler cannot check that nothing else changes the file. The store's `lock` file keeps other processes out. In
 //! this process only the commit log maps files, and each file once. If somebody truncates a mapped file by hand, the

@@ -202,7 +202,7 @@ impl CommitLog {
         &self.flush_requested
     }
 
-    /// Notifies all threads that follow the log.
+    /// Notifies the threads that have work after an append.
     pub(crate) fn notify_appended(&self) {
         self.extended.notify();
         // With `SYNC_FLUSH`, the dispatcher has no work until the sync has ended.
