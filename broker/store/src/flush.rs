@@ -30,6 +30,7 @@ use crate::error::{Refusal, StoreError};
 use crate::gate::Gate;
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
+use crate::thread;
 
 /// The unit of `flushCommitLogLeastPages`.
 const PAGE: i64 = 4096;
@@ -217,16 +218,10 @@ impl Flusher {
 
     /// Starts the threads.
     pub(crate) fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, StoreError> {
-        let start = |name: &str, run: fn(&Self)| {
-            let flusher = Arc::clone(self);
-            let thread = std::thread::Builder::new().name(name.into());
-            let started = thread.spawn(move || run(&flusher));
-            started.map_err(|error| StoreError::io(name, "start thread", error))
-        };
         Ok(vec![
-            start("store-flush", Self::run)?,
-            start("store-deadline", Self::run_deadlines)?,
-            start("store-log-ckpt", Self::run_checkpoints)?,
+            thread::spawn("store-flush", self, Self::run)?,
+            thread::spawn("store-deadline", self, Self::run_deadlines)?,
+            thread::spawn("store-log-ckpt", self, Self::run_checkpoints)?,
         ])
     }
 

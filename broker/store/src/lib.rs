@@ -45,7 +45,7 @@
 //! | `gate` | admission control: whether the store accepts messages |
 //! | `dispatch_record` | the data of a record that consume queues and index need |
 //! | `delay_level` | when delayed messages are due |
-//! | `signal`, `clock`, `counters` | waking threads, time, statistics |
+//! | `thread`, `signal`, `clock`, `counters` | starting and waking threads, time, statistics |
 //! | `config` | all limits and paths, with their RocketMQ keys |
 //! | `error` | why the store did not open, and why a message was refused |
 //! | `offset` | `PhysicalOffset`, `QueueOffset` |
@@ -125,6 +125,7 @@ mod small_file;
 #[doc(hidden)]
 pub mod store;
 mod sync_monitor;
+mod thread;
 #[doc(hidden)]
 pub mod verify;
 

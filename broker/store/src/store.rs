@@ -50,6 +50,7 @@ use crate::read::{QueryResult, Reader};
 use crate::recovery::RecoveryProgress;
 use crate::retention::Cleaner;
 use crate::sizes::with_sizes_of_files;
+use crate::thread::spawn;
 
 /// When closing, the store waits this long for the queues, and then for the index, to catch up with the log. The next
 /// start adds what is missing.
@@ -196,25 +197,13 @@ impl Store {
 
     fn start_threads(&self) -> Result<(), StoreError> {
         let mut threads = self.threads.lock();
-        let dispatcher = Arc::clone(&self.dispatcher);
-        threads.push(self.spawn("store-dispatch", move || dispatcher.run())?);
-        if let Some(indexer) = self.indexer.clone() {
-            threads.push(self.spawn("store-index", move || indexer.run())?);
+        threads.push(spawn("store-dispatch", &self.dispatcher, Dispatcher::run)?);
+        if let Some(indexer) = &self.indexer {
+            threads.push(spawn("store-index", indexer, Indexer::run)?);
         }
-        let checkpointer = Arc::clone(&self.checkpointer);
-        threads.push(self.spawn("store-ckpt", move || checkpointer.run())?);
-        let cleaner = Arc::clone(&self.cleaner);
-        threads.push(self.spawn("store-cleaner", move || cleaner.run())?);
+        threads.push(spawn("store-ckpt", &self.checkpointer, Checkpointer::run)?);
+        threads.push(spawn("store-cleaner", &self.cleaner, Cleaner::run)?);
         Ok(())
-    }
-
-    fn spawn(
-        &self,
-        name: &str,
-        work: impl FnOnce() + Send + 'static,
-    ) -> Result<JoinHandle<()>, StoreError> {
-        let spawned = std::thread::Builder::new().name(name.into()).spawn(work);
-        spawned.map_err(|e| StoreError::io(self.queues.folder(), "start a thread", e))
     }
 
     /// The log: appending, flushing, and the result of recovery.

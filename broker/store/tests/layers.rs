@@ -11,6 +11,7 @@ const ORDER: &[&str] = &[
     "config",
     "clock",
     "signal",
+    "thread",
     "counters",
     "sync_monitor",
     "heap",

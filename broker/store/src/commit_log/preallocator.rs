@@ -42,6 +42,7 @@ use crate::gate::Gate;
 use crate::io;
 use crate::region::{Populate, Region, RegionWriter};
 use crate::signal::Signal;
+use crate::thread;
 
 /// Pages are prepared in steps of this many bytes.
 const STEP: i64 = 1 << 20;
@@ -173,16 +174,9 @@ impl Preallocator {
 
     /// Starts the threads.
     pub(crate) fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, StoreError> {
-        let start = |name: &str, run: fn(&Self)| {
-            let this = Arc::clone(self);
-            std::thread::Builder::new()
-                .name(name.into())
-                .spawn(move || run(&this))
-                .map_err(|error| StoreError::io(name, "start thread", error))
-        };
         Ok(vec![
-            start("store-pages", Self::run_pages)?,
-            start("store-spare", Self::run_spares)?,
+            thread::spawn("store-pages", self, Self::run_pages)?,
+            thread::spawn("store-spare", self, Self::run_spares)?,
         ])
     }
 
