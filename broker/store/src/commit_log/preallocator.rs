@@ -53,7 +53,7 @@ const STEP_ALIGNMENT: i64 = io::ZEROS_LEN as i64;
 const SYNCED_STEP: i64 = 512 << 10;
 /// Synced zeros are written in pieces of this size. Linux may cache each piece as one large page (a folio), and writes
 /// all of a mapped folio to disk if one byte has changed. So this is the least that a small flush writes.
-const SYNCED_PIECE: i64 = 4 << 10;
+const SYNCED_PIECE: usize = 4 << 10;
 /// From this average size of flushes on, synced zeros cost more time than they save.
 const LARGE_FLUSH: i64 = 32 << 10;
 /// A failed attempt to get a file or pages is repeated after this time.
@@ -490,9 +490,7 @@ impl Preallocator {
         if from >= to {
             return Ok(());
         }
-        for at in (from..to).step_by(SYNCED_PIECE as usize) {
-            write_zeros(file, at, to.min(at + SYNCED_PIECE))?;
-        }
+        write_zeros(file, from, to, SYNCED_PIECE)?;
         if let Err(error) = file.open().map_err(refusal_of)?.sync_data() {
             // The kernel reports a write-back error only once, and this sync has consumed it. If the error concerned
             // appended messages, their own sync would now wrongly succeed. So the store must refuse further messages.
@@ -590,7 +588,7 @@ impl Preallocator {
             // Write zeros before populating the mapping. For a write, the kernel allocates memory in large pieces; for
             // a page fault, page by page. On a virtual machine that has to get the memory from its host first, page
             // faults cost ten times as much. Zeroing is safe, because no append writes beyond `ready_until`.
-            write_zeros(&file, from, to)?;
+            write_zeros(&file, from, to, io::ZEROS_LEN)?;
             Populate::ForWriting
         };
         region
@@ -629,12 +627,12 @@ fn align_up(at: i64) -> i64 {
     at.saturating_add(STEP_ALIGNMENT - 1) / STEP_ALIGNMENT * STEP_ALIGNMENT
 }
 
-fn write_zeros(file: &LogFile, from: i64, to: i64) -> Result<(), Refusal> {
+fn write_zeros(file: &LogFile, from: i64, to: i64, piece_len: usize) -> Result<(), Refusal> {
     let (from, len) = (
         file.position_of(from),
         u64::try_from(to - from).unwrap_or(0),
     );
-    io::write_zeros(&*file.open().map_err(refusal_of)?, from, len)
+    io::write_zeros(&*file.open().map_err(refusal_of)?, from, len, piece_len)
         .map_err(|error| page_refusal_of(file, &error))
 }
 

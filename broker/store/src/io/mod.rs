@@ -24,22 +24,27 @@ pub use simulated::{Operation, SimulatedDisk};
 use self::open_files::{FileCaches, FileLimit};
 use crate::region::Region;
 
-/// Zeros are written in pieces of this size, which fits into the processor's caches. Larger writes would be flushed
+/// Zeros are usually written in pieces of this size, which fits into the processor's caches. Larger writes would be flushed
 /// faster, but the kernel allocates previously unused memory for them. On a virtual machine such a page costs about 12
 /// µs, against 1 µs for a recently used one.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
-/// Writes zeros to a range, [`ZEROS_LEN`] bytes at a time.
+/// Writes zeros to a range, `piece_len` bytes at a time. `piece_len` is at most [`ZEROS_LEN`].
 ///
 /// # Errors
 /// Any I/O error.
-pub(crate) fn write_zeros(file: &dyn DiskFile, offset: u64, len: u64) -> io::Result<()> {
+pub(crate) fn write_zeros(
+    file: &dyn DiskFile,
+    offset: u64,
+    len: u64,
+    piece_len: usize,
+) -> io::Result<()> {
     static ZEROS: [u8; ZEROS_LEN] = [0; ZEROS_LEN];
     let end = offset.saturating_add(len);
     let mut at = offset;
     while at < end {
         let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-        let piece = ZEROS.get(..left).unwrap_or(&ZEROS);
+        let piece = &ZEROS[..left.min(piece_len)];
         file.write_all_at(piece, at)?;
         at += piece.len() as u64;
     }

@@ -16,7 +16,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType};
 
-use super::{Disk, DiskFile, FolderEntry, Space, write_zeros};
+use super::{Disk, DiskFile, FolderEntry, Space, ZEROS_LEN, write_zeros};
 use crate::region::{Region, map_copy, map_file};
 
 /// The file systems of this machine.
@@ -213,13 +213,14 @@ impl DiskFile for RealFile {
         }
         // The file system cannot preallocate, so reserve the blocks by extending the file with zeros.
         let from = self.len()?.max(offset);
-        write_zeros(self, from, offset.saturating_add(len).saturating_sub(from))
+        let len = offset.saturating_add(len).saturating_sub(from);
+        write_zeros(self, from, len, ZEROS_LEN)
     }
 
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
         match len == 0 || system::zero(&self.0, offset, len)? {
             true => Ok(()),
-            false => write_zeros(self, offset, len),
+            false => write_zeros(self, offset, len, ZEROS_LEN),
         }
     }
 
