@@ -28,7 +28,7 @@ use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::base::{Refusal, Target, in_thread};
+use crate::base::{MASTER_ID, Refusal, Target, in_thread};
 use crate::log::journal::Gap;
 
 use super::confirmed::TruncationPolicy;
@@ -419,7 +419,7 @@ impl Follower<'_> {
         let start = start?;
         // Broker 0 stands in the routes under its master's configured id. A last registration of that broker as a slave
         // may have displaced it there.
-        if self.replication.role.uses_elections() && self.replication.identity.id == 0 {
+        if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
         tracing::info!(
