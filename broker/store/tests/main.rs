@@ -2,6 +2,7 @@
 
 mod deleted_topics;
 mod dispatch;
+mod flush;
 mod full_disk;
 mod fuzz_corpus;
 mod golden_log;
