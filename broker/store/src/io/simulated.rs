@@ -745,6 +745,16 @@ impl DiskFile for OpenFile {
         self.read_at(buffer, offset)
     }
 
+    /// Sectors of zeros count as a hole, as in a sparse copy of a file.
+    fn trailing_hole(&self) -> Option<u64> {
+        const ZEROS: [u8; SECTOR] = [0; SECTOR];
+        let content = self.file.live_content();
+        let is_hole = |sector: &&[u8]| ZEROS.starts_with(sector);
+        let holes = content.chunks(SECTOR).rev().take_while(is_hole);
+        let hole_len: usize = holes.map(<[u8]>::len).sum();
+        (hole_len > 0).then_some((content.len() - hole_len) as u64)
+    }
+
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write(bytes, offset)
     }
@@ -824,6 +834,16 @@ mod tests {
             content(&disk.cut(|| answers.next().unwrap())),
             Some(expected)
         );
+    }
+
+    #[test]
+    fn sectors_of_zeros_at_the_end_of_a_file_are_a_hole() {
+        let (_disk, file) = disk_with_synced_file(&[1; 600]);
+        assert_eq!(file.trailing_hole(), None);
+        file.set_len(2000).unwrap();
+        assert_eq!(file.trailing_hole(), Some(1024));
+        file.write_all_at(&[1], 1999).unwrap();
+        assert_eq!(file.trailing_hole(), None);
     }
 
     #[test]
