@@ -56,6 +56,10 @@ const MAX_INDIVIDUAL_SYNCS: usize = 16;
 /// log, for which sends wait, gets its turn only after the writes that the disk has been given before.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
+/// The file system is synced after this many queues. Only that sync writes their inodes, all at once, and a sync of the
+/// commit log waits behind those writes too. A smaller batch would wait more often for other programs' dirty pages.
+pub(super) const SYNC_BATCH_QUEUES: usize = 32 * WRITEBACK_BATCH_QUEUES;
+
 /// The queues of one topic.
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
 
@@ -104,7 +108,7 @@ impl ConsumeQueues {
                 .collect())
         };
         let mut topics = folders(&self.settings.folder)?;
-        parallel::try_for_each(&topics, |topic| {
+        parallel::try_for_each(disk, &topics, |topic| {
             let path = self.settings.folder.join(topic);
             for name in folders(&path)? {
                 let Ok(queue_id) = name.parse::<i32>() else {
@@ -189,6 +193,13 @@ impl ConsumeQueues {
             .collect()
     }
 
+    fn try_for_each_queue(
+        &self,
+        work: impl Fn(&Arc<ConsumeQueue>) -> Result<(), StoreError> + Sync,
+    ) -> Result<(), StoreError> {
+        parallel::try_for_each(&*self.segment_io.disk, &self.all(), work)
+    }
+
     /// Names of the topics that have queues.
     pub fn topics(&self) -> Vec<Box<str>> {
         self.topics
@@ -214,13 +225,13 @@ impl ConsumeQueues {
     /// Moves each queue's end back, so that the records from `physical` on can be added again. Does not change the
     /// disk.
     pub(crate) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
-        parallel::try_for_each(&self.all(), |q| q.rewind(physical))
+        self.try_for_each_queue(|q| q.rewind(physical))
     }
 
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
     /// them. Queues whose files and messages are lost continue with their previous offset.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
-        parallel::try_for_each(&self.all(), |q| q.truncate(physical))?;
+        self.try_for_each_queue(|q| q.truncate(physical))?;
         let mut queue_list = self.queue_list.lock();
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)
@@ -434,7 +445,7 @@ impl ConsumeQueues {
     /// Increases the minimum of each queue to the first message in the log, which now starts at `log_min`.
     pub(crate) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         self.prune_deletions(log_min);
-        parallel::try_for_each(&self.all(), |q| q.raise_min(log_min))
+        self.try_for_each_queue(|q| q.raise_min(log_min))
     }
 
     /// Called when the log starts at `log_min`. Removes deletions that no longer concern any message.
@@ -460,8 +471,15 @@ impl ConsumeQueues {
             }
             return Ok(());
         }
-        let mut ends = Vec::with_capacity(unflushed.len());
-        for queue in &unflushed {
+        unflushed
+            .chunks(SYNC_BATCH_QUEUES)
+            .try_for_each(|queues| self.flush_together(queues))
+    }
+
+    /// Flushes queues with one sync of the file system.
+    fn flush_together(&self, queues: &[Arc<ConsumeQueue>]) -> Result<(), StoreError> {
+        let mut ends = Vec::with_capacity(queues.len());
+        for queue in queues {
             ends.push(queue.write_for_flush()?);
             if ends.len().is_multiple_of(WRITEBACK_BATCH_QUEUES) {
                 queue.flush()?;
@@ -470,7 +488,7 @@ impl ConsumeQueues {
             }
         }
         self.sync_file_system()?;
-        unflushed
+        queues
             .iter()
             .zip(ends)
             .for_each(|(queue, end)| queue.set_flushed(end));

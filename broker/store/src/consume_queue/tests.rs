@@ -481,6 +481,19 @@ fn many_queues_are_flushed_in_batches_and_all_are_recovered() {
 }
 
 #[test]
+fn a_batch_of_queues_is_on_disk_before_the_next_one_is_written() {
+    let disk = SimulatedDisk::new();
+    let queues = recovered_on(&disk);
+    add_topics(&queues, table::SYNC_BATCH_QUEUES + 1);
+    let last_queue = queues.all().pop().unwrap();
+    disk.fail(Operation::Write, &format!("/{}/", last_queue.topic()), EIO);
+    queues.flush(0).unwrap_err();
+    let recovered = recovered_on(&disk.cut(|| false)).all();
+    let durable_entries: i64 = recovered.iter().map(|queue| queue.max_offset()).sum();
+    assert_eq!(durable_entries, table::SYNC_BATCH_QUEUES as i64);
+}
+
+#[test]
 fn a_queue_ends_at_a_gap_left_by_a_power_cut() {
     let folder = tempfile::tempdir().unwrap();
     let config = small_config(folder.path());
