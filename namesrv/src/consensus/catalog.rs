@@ -1,24 +1,23 @@
 //! Replicates the [catalogs](crate::catalog) among the name servers with Raft. A catalog is the key-value table of one
 //! cluster's shared settings, and a *command* is a Raft log entry that changes it. This file has the linearizable
-//! reads, the writes, the check that all peers support catalogs, and compaction of the Raft log by size.
+//! reads, the writes, and the check that all peers support catalogs.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_common::acl::internal::AuditedChange;
 use minimq_protocol::Command;
-use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, Reason, Refusal};
+use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 use minimq_remoting::Responder;
 use openraft::{LogIdOptionExt, Raft};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::log::Content;
-use super::membership::{COMMIT_TIMEOUT, ROUND_INTERVAL};
+use super::membership::COMMIT_TIMEOUT;
 use super::network::{Hello, step};
-use super::payload::{AnyCommand, catalog_bytes, catalog_command};
+use super::payload::{AnyCommand, catalog_command};
 use super::peers::ServerId;
 use super::{Consensus, Types};
 use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
@@ -27,11 +26,6 @@ use crate::catalog::{self, CatalogCommand, Catalogs, CommandLog, OrderChange};
 /// after 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_400);
 const CONFIRM_BACKOFF: Duration = Duration::from_millis(100);
-/// A snapshot is made when the commands since the last one are this large.
-const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
-/// When the log is purged after a snapshot, this many bytes of the newest commands are kept, so that a slightly lagging
-/// follower can catch up without the snapshot.
-const KEPT_BYTES: usize = 512 << 10;
 
 /// The last attempt to confirm the leadership with a quorum. Its outcome is shared by all requests that arrived before
 /// it started.
@@ -145,30 +139,6 @@ impl Consensus {
             .map_err(Refusal::uncertain)
     }
 
-    /// Makes snapshots and purges the log by its size. openraft does so only by the number of entries.
-    pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
-        let mut within_limits_at = None;
-        loop {
-            tokio::time::sleep(ROUND_INTERVAL).await;
-            // Measuring reads every command, so an unchanged log that was small enough is not measured again.
-            let position = self
-                .log
-                .read(|content| (content.committed, content.snapshot_end()));
-            if within_limits_at.replace(position) == Some(position) {
-                continue;
-            }
-            // The triggers fail only if Raft has stopped, which `run_raft` reports.
-            if self.log.read(needs_snapshot) {
-                within_limits_at = None;
-                let _ = raft.trigger().snapshot().await;
-            }
-            if let Some(index) = self.log.read(last_to_purge) {
-                within_limits_at = None;
-                let _ = raft.trigger().purge_log(index).await;
-            }
-        }
-    }
-
     fn no_leader_refusal(&self) -> Refusal {
         let remark = format!(
             "name server {} does not lead a majority; more than half of controllerDLegerPeers must run",
@@ -261,29 +231,4 @@ impl CommandLog for Consensus {
             ))),
         }
     }
-}
-
-fn needs_snapshot(content: &Content) -> bool {
-    let after_snapshot = content.entries.range(content.snapshot_end().next_index()..);
-    let committed = after_snapshot.take_while(|(_, entry)| Some(entry.log_id) <= content.committed);
-    committed
-        .map(|(_, entry)| catalog_bytes(entry))
-        .sum::<usize>()
-        > SNAPSHOT_AFTER_BYTES
-}
-
-/// The index up to which the log can be purged, keeping `KEPT_BYTES` of the commands that the snapshot covers.
-fn last_to_purge(content: &Content) -> Option<u64> {
-    let mut kept = 0;
-    for (index, entry) in content
-        .entries
-        .range(..=content.snapshot_end()?.index)
-        .rev()
-    {
-        kept += catalog_bytes(entry);
-        if kept > KEPT_BYTES {
-            return Some(*index);
-        }
-    }
-    None
 }

@@ -11,6 +11,7 @@
 //! * `renewal`, `foreign`: a name server whose log is lost, or belongs to another group
 //! * `routes`: when this name server's routes may be stale
 //! * `catalog`: replication of the catalogs
+//! * `compaction`: snapshots and purges when the log has grown too large
 //!
 //! Nothing outside of this folder knows openraft.
 
@@ -18,6 +19,7 @@ mod answers;
 mod campaign;
 mod catalog;
 mod commands;
+mod compaction;
 mod decide;
 mod disk;
 mod disk_space;

@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minimq_protocol::internal::catalog::map::MAX_CATALOG_BYTES;
 use minimq_store::io::{Disk, DiskFile, SimulatedDisk};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::testing::{StoreBuilder, Suite};
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::Types;
+use super::compaction::{Compaction, CompactionPlanner};
 use super::disk::{Folder, LogFile};
 use super::log::{Content, IfCorrupt, Log, LogError, Record};
 use super::payload::{AnyCommand, CommittedState};
@@ -327,6 +329,26 @@ fn catalog_entry(index: u64, bytes: usize) -> Record {
         log_id: log_id(index),
         payload: EntryPayload::Normal(serde_json::from_value(command).unwrap()),
     })
+}
+
+#[test]
+fn the_log_is_measured_again_only_after_a_change_or_while_it_is_too_large() {
+    let (mut planner, mut content) = (CompactionPlanner::default(), Content::default());
+    content.apply(catalog_entry(0, 1));
+    content.apply(Record::Committed(Some(log_id(0))));
+    assert_eq!(planner.plan(&content), Compaction::default());
+    // Raft never replaces a committed entry. Doing so here reveals whether the planner reads the entry again.
+    content.apply(catalog_entry(0, MAX_CATALOG_BYTES));
+    assert_eq!(planner.plan(&content), Compaction::default());
+
+    content.apply(entry(1));
+    content.apply(Record::Committed(Some(log_id(1))));
+    assert!(planner.plan(&content).makes_snapshot);
+    assert!(planner.plan(&content).makes_snapshot, "none was made yet");
+    content.apply(snapshot(1));
+    assert_eq!(planner.plan(&content).purges_up_to, Some(0));
+    content.apply(Record::Purge(log_id(0)));
+    assert_eq!(planner.plan(&content), Compaction::default());
 }
 
 #[test]

@@ -1,0 +1,98 @@
+//! Compacts the Raft log by the size of its commands. openraft does so only by the number of entries.
+
+use std::convert::Infallible;
+
+use minimq_protocol::internal::catalog::map::MAX_CATALOG_BYTES;
+use openraft::{LogId, LogIdOptionExt, Raft};
+
+use super::log::Content;
+use super::membership::ROUND_INTERVAL;
+use super::payload::catalog_bytes;
+use super::{Consensus, Types};
+
+/// A snapshot is made when the commands since the last one are this large.
+const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
+/// When the log is purged after a snapshot, this many bytes of the newest commands are kept, so that a slightly lagging
+/// follower can catch up without the snapshot.
+const KEPT_BYTES: usize = 512 << 10;
+
+impl Consensus {
+    /// Makes snapshots and purges the log when it has grown too large.
+    pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
+        let mut planner = CompactionPlanner::default();
+        loop {
+            tokio::time::sleep(ROUND_INTERVAL).await;
+            let compaction = self.log.read(|content| planner.plan(content));
+            // The triggers fail only if Raft has stopped, which `run_raft` reports.
+            if compaction.makes_snapshot {
+                let _ = raft.trigger().snapshot().await;
+            }
+            if let Some(index) = compaction.purges_up_to {
+                let _ = raft.trigger().purge_log(index).await;
+            }
+        }
+    }
+}
+
+/// The steps that bring the log within its limits. The default has none.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Compaction {
+    pub(super) makes_snapshot: bool,
+    pub(super) purges_up_to: Option<u64>,
+}
+
+/// The result of a measurement depends only on the entries up to these two.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LogPosition {
+    committed: Option<LogId<u64>>,
+    snapshot_end: Option<LogId<u64>>,
+}
+
+/// Measuring reads every command, so an unchanged log that was within its limits is not measured again.
+#[derive(Default)]
+pub(super) struct CompactionPlanner {
+    within_limits_at: Option<LogPosition>,
+}
+
+impl CompactionPlanner {
+    pub(super) fn plan(&mut self, content: &Content) -> Compaction {
+        let position = LogPosition {
+            committed: content.committed,
+            snapshot_end: content.snapshot_end(),
+        };
+        if self.within_limits_at == Some(position) {
+            return Compaction::default();
+        }
+        let compaction = Compaction {
+            makes_snapshot: needs_snapshot(content),
+            purges_up_to: last_to_purge(content),
+        };
+        self.within_limits_at = (compaction == Compaction::default()).then_some(position);
+        compaction
+    }
+}
+
+fn needs_snapshot(content: &Content) -> bool {
+    let after_snapshot = content.entries.range(content.snapshot_end().next_index()..);
+    let committed = after_snapshot.take_while(|(_, entry)| Some(entry.log_id) <= content.committed);
+    committed
+        .map(|(_, entry)| catalog_bytes(entry))
+        .sum::<usize>()
+        > SNAPSHOT_AFTER_BYTES
+}
+
+/// The index up to which the log can be purged, keeping `KEPT_BYTES` of the commands that the snapshot covers.
+fn last_to_purge(content: &Content) -> Option<u64> {
+    let mut kept = 0;
+    for (index, entry) in content
+        .entries
+        .range(..=content.snapshot_end()?.index)
+        .rev()
+    {
+        kept += catalog_bytes(entry);
+        if kept > KEPT_BYTES {
+            return Some(*index);
+        }
+    }
+    None
+}
