@@ -9,24 +9,18 @@ import argparse
 import json
 import math
 import os
-import re
-import subprocess
 import sys
 import tempfile
-import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from collections.abc import Iterator
 from dataclasses import dataclass
-from http import HTTPStatus
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 import rabbitmq
 import systems
 from compare import KAFKA, NATS, OURS, spread
-from systems import Cluster, Figure, cpu_seconds, free_ports, run
+from systems import Cluster, Figure, free_ports, run
 
 REPLICAS = 3
 PERCENTILES = ["p50", "p99", "p99.9"]
@@ -44,6 +38,9 @@ SYSTEMS = {
     "rabbitmq": "RabbitMQ 4.2, quorum queue",
     "nodes": f"{OURS}, default nodes",
 }
+# Those that `minimq-bench replicas` starts and measures, and the number of ports that it needs.
+NATIVE_SYSTEMS = ["minimq-async", "nats", "minimq-sync", "nats-sync", "nodes"]
+NATIVE_PORTS = 60
 
 
 @dataclass(frozen=True)
@@ -53,9 +50,6 @@ class Load:
 
     def __str__(self) -> str:
         return f"{self.rate:,} a second, with a consumer" if self.rate else "as fast as possible"
-
-    def our_command(self) -> list[object]:
-        return ["e2e", "--rate", self.rate, "--queues", 4, "--connections", 4] if self.rate else ["send"]
 
 
 @dataclass(frozen=True)
@@ -76,106 +70,29 @@ class Row:
     load: Load
 
 
-def wait_until(what: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not holds():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"no {what} after a minute")
-        time.sleep(0.1)
-
-
-def nats_is_healthy(monitor_port: int) -> bool:
-    with closing(HTTPConnection("127.0.0.1", monitor_port, timeout=10)) as monitor:
-        monitor.request("GET", "/healthz")
-        return monitor.getresponse().status == HTTPStatus.OK
-
-
 @dataclass(frozen=True)
 class Bench:
     programs: Path
     installed: Path
     folder: Path
-    loads: list[Load]
+    rate: int
     rounds: int
     seconds: int
 
-    def generate(self, load: Load, pids: list[int], *command: object) -> Round:
-        """Runs minimq-bench twice, the first time to warm up."""
-        generator = [self.programs / "minimq-bench", *command, "--warmup", 0, "--seconds"]
-        run(*generator, WARM_UP_SECONDS)
-        begun = cpu_seconds(*pids)
-        report = json.loads(run(*generator, self.seconds))
-        report["server"] = {"cpu_s_per_million": (cpu_seconds(*pids) - begun) * 1e6 / report["messages"]}
-        return Round.of(report, load)
-
-    def ours(self, load: Load, flush: str) -> Round:
-        # A broker also needs the port above its own, and the second one below.
-        master, *slaves = free_ports(4 * REPLICAS)[2::4]
-        with tempfile.TemporaryDirectory(dir=self.folder) as store, ExitStack() as running:
-
-            def start(port: int, *keys: str) -> int:
-                return running.enter_context(systems.our_broker(self.programs, Path(store, str(port)), port, f"flushDiskType={flush}", *keys))
-
-            pids = [start(master, "brokerRole=SYNC_MASTER")]
-            pids += [start(port, "brokerRole=SLAVE", f"brokerId={n + 1}", f"haMasterAddress=127.0.0.1:{master + 1}") for n, port in enumerate(slaves)]
-            status = [self.programs / "mqadmin", "haStatus", "-b", f"127.0.0.1:{master}", "--json"]
-            wait_until("slaves in sync", lambda: len(re.findall(r'"inSync":\s*true', run(*status))) == len(slaves))
-            return self.generate(load, pids, *load.our_command(), "--addr", f"127.0.0.1:{master}", "--json")
-
-    def nodes(self, load: Load) -> Round:
-        """Three default nodes: they sync, and have elections, TLS and users."""
-        ports = free_ports(20 * REPLICAS)[::20]
-        with tempfile.TemporaryDirectory(dir=self.folder) as store:
-            node, key = [self.programs / "minimq", "node"], Path(store, "cluster.key")
-            run(*node, "key", key)
-            peers = [f"127.0.0.1:{port}" for port in ports]
-            node += ["--peers", ",".join(peers), "--key", key, *systems.settings(*systems.ANY_DISK_USE)]
-            with systems.servers({port + 10: [*node, "--port", port, "--data", f"{store}/{port}"] for port in ports}) as pids:
-                admin = key.with_suffix(".admin.yml")
-                access = ["-n", ";".join(peers), "--credentials", admin, "--tls-ca", key.with_suffix(".ca.pem")]
-                status = [self.programs / "mqadmin", "getSyncStateSet", "-b", "broker-a", *access]
-                create_topic = [self.programs / "mqadmin", "topic", "create", "Bench", *access]
-                wait_until("topic", lambda: subprocess.run([str(word) for word in create_topic], capture_output=True).returncode == 0)
-                wait_until("whole set", lambda: len(re.findall(r"(?m)^InSyncReplica", run(*status))) == REPLICAS)
-                master = re.findall(r"MasterAddr\s+(\S+)", run(*status))[0]
-                account = re.findall(r'Key: "?(\w+)', admin.read_text())
-                return self.generate(load, pids, *load.our_command(), "--addr", master, "--tls", "--account", *account, "--json")
-
-    def nats(self, load: Load, sync_interval: str) -> Round:
-        free = free_ports(3 * REPLICAS)
-        ports, routes, monitors = free[0::3], free[1::3], free[2::3]
-        with tempfile.TemporaryDirectory(dir=self.folder) as store:
-            commands: dict[int, list[object]] = {}
-            for port, route, monitor in zip(ports, routes, monitors, strict=True):
-                configuration = {
-                    "server_name": str(port),
-                    "listen": f"127.0.0.1:{port}",
-                    "http": f"127.0.0.1:{monitor}",
-                    "jetstream": {"store_dir": f"{store}/{port}", "sync_interval": sync_interval},
-                    "cluster": {"name": "bench", "listen": f"127.0.0.1:{route}", "routes": [f"nats://127.0.0.1:{other}" for other in routes]},
-                }
-                file = Path(store, f"{port}.conf")
-                file.write_text(json.dumps(configuration))
-                commands[port] = [systems.nats_server(self.installed), "-c", file]
-            with systems.servers(commands) as pids:
-                # Until the servers have a leader, they do not answer the request for a stream, and the generator would wait for its timeout.
-                wait_until("leader of JetStream", lambda: all(map(nats_is_healthy, monitors)))
-                rate = ["--rate", load.rate] if load.rate else []
-                return self.generate(load, pids, "jetstream-set", *(f"127.0.0.1:{port}" for port in ports), *rate)
+    @property
+    def loads(self) -> list[Load]:
+        return [Load(rate=None), Load(self.rate)]
 
     def native_rounds(self, chosen: list[str]) -> Iterator[tuple[Row, Round]]:
-        """The systems that start quickly take turns, with new servers each time."""
-        measures: dict[str, Callable[[Load], Round]] = {
-            "minimq-async": lambda load: self.ours(load, "ASYNC_FLUSH"),
-            "nats": lambda load: self.nats(load, "2m"),
-            "minimq-sync": lambda load: self.ours(load, "SYNC_FLUSH"),
-            "nats-sync": lambda load: self.nats(load, "always"),
-            "nodes": self.nodes,
-        }
-        rows = [Row(system, load) for load in self.loads for system in measures if system in chosen]
-        for row in rows * self.rounds:
+        """The systems that minimq-bench can start take turns, with new servers each time."""
+        for system in [system for system in NATIVE_SYSTEMS if system in chosen] * self.rounds:
+            nats = ["--nats", systems.nats_server(self.installed)] if system.startswith("nats") else []
+            launch = ["--programs", self.programs, *nats, "--folder", self.folder, "--port", free_ports(NATIVE_PORTS)[0]]
+            timing = ["--rate", self.rate, "--warmup", WARM_UP_SECONDS, "--seconds", self.seconds]
             os.sync()
-            yield row, measures[row.system](row.load)
+            reports = run(self.programs / "minimq-bench", "replicas", system, *launch, *timing)
+            for load, report in zip(self.loads, reports.splitlines(), strict=True):
+                yield Row(system, load), Round.of(json.loads(report), load)
 
     def java_rounds(self, system: str, cluster: Cluster, main_class: str, jars: Path, jit_seconds: int) -> Iterator[tuple[Row, Round]]:
         """One generator runs all rounds of a load on the same servers, so that the code of both stays compiled."""
@@ -227,8 +144,7 @@ def main() -> None:
     if options.folder.is_file():
         parser.error("--folder names a file, and must name a folder")
     options.folder.mkdir(parents=True, exist_ok=True)
-    loads = [Load(rate=None), Load(options.rate)]
-    bench = Bench(target / "release", target / "compare", options.folder.resolve(), loads, options.rounds, options.seconds)
+    bench = Bench(target / "release", target / "compare", options.folder.resolve(), options.rate, options.rounds, options.seconds)
     results = defaultdict(list)
     for row, result in bench.measure(options.only):
         print(f"{SYSTEMS[row.system]}, {row.load}: {result}", file=sys.stderr)

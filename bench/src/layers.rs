@@ -48,6 +48,7 @@ const ORDER: Order = Order(&[
     "nodes/baselines",
     "nodes/parts",
     "nodes/large",
+    "nodes/replicas",
     "nodes",
     "tests",
     "layers",

@@ -45,6 +45,7 @@ fn run(options: Options) -> anyhow::Result<()> {
             return print_line(format_args!("{}", serde_json::json!(reports)));
         }
         Mode::Nodes(args) => return minimq_bench::nodes::run(&args),
+        Mode::Replicas(args) => return minimq_bench::nodes::run_replicas(&args),
         Mode::Production(args) => return minimq_bench::production::run(&args),
         Mode::JetstreamSet(args) => (minimq_bench::jetstream_set::run(&args)?, true),
         Mode::Consume(args) => (minimq_bench::consume::run(&args)?, args.json),

@@ -84,18 +84,49 @@ pub enum Mode {
     JetstreamSet(JetstreamSetOptions),
     /// Measures three default nodes with TLS and users, also beside three NATS JetStream servers.
     Nodes(NodesOptions),
+    /// Starts three replicas of one system, and prints a line of JSON for sends at full speed, and one for a fixed rate.
+    Replicas(ReplicasOptions),
 }
 
-/// Options of `nodes`.
+/// Options of `replicas`.
 #[derive(Debug, Args)]
-pub struct NodesOptions {
+pub struct ReplicasOptions {
     /// What to measure.
-    #[arg(default_values = ["slow-rate", "slow-latency", "light-load", "full-load", "tail", "scrub", "idle"])]
-    pub(crate) parts: Vec<NodesPart>,
+    pub(crate) system: ReplicatedSystem,
+    #[command(flatten)]
+    pub(crate) launch: LaunchOptions,
+    /// Length of each measured part.
+    #[arg(long, default_value = "5", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    /// Load before each measured part that is not counted.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    pub(crate) warmup: Duration,
+    /// Messages a second in the load with a consumer.
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) rate: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ReplicatedSystem {
+    /// Default nodes: they sync, and have elections, TLS and users.
+    Nodes,
+    /// Brokers with fixed roles and SYNC_FLUSH.
+    MinimqSync,
+    /// Brokers with fixed roles and ASYNC_FLUSH.
+    MinimqAsync,
+    /// NATS JetStream with `sync_interval: always`. Needs --nats.
+    NatsSync,
+    /// NATS JetStream with its default `sync_interval`. Needs --nats.
+    Nats,
+}
+
+/// The programs of a benchmark with three servers, and where they run.
+#[derive(Debug, Args)]
+pub(crate) struct LaunchOptions {
     /// The folder with the programs minimq and mqbroker.
     #[arg(long)]
     pub(crate) programs: PathBuf,
-    /// The program nats-server. Its servers sync each message, and have neither TLS nor users.
+    /// The program nats-server. Its servers have neither TLS nor users.
     #[arg(long)]
     pub(crate) nats: Option<PathBuf>,
     /// Where stores are made and removed again.
@@ -104,6 +135,16 @@ pub struct NodesOptions {
     /// The first of 180 free ports on loopback.
     #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65000))]
     pub(crate) port: u16,
+}
+
+/// Options of `nodes`.
+#[derive(Debug, Args)]
+pub struct NodesOptions {
+    /// What to measure.
+    #[arg(default_values = ["slow-rate", "slow-latency", "light-load", "full-load", "tail", "scrub", "idle"])]
+    pub(crate) parts: Vec<NodesPart>,
+    #[command(flatten)]
+    pub(crate) launch: LaunchOptions,
     /// How often each figure is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,

@@ -1,4 +1,4 @@
-//! The systems with which nodes are compared. Both sync each message, and have neither TLS nor users.
+//! The systems with which nodes are compared. They have neither TLS nor users.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,6 +18,13 @@ use crate::suite::Server;
 const ROUTE_PORT: u16 = 1;
 const MONITOR_PORT: u16 = 2;
 
+/// Whether a server syncs a message before it answers.
+#[derive(Clone, Copy)]
+pub(super) enum Flush {
+    Sync,
+    Async,
+}
+
 /// Three `mqbroker` processes with fixed roles.
 pub(super) struct PlainMembers {
     /// The master comes first.
@@ -26,13 +33,16 @@ pub(super) struct PlainMembers {
 }
 
 impl PlainMembers {
-    pub(super) fn start(programs: &Path, launcher: Launcher) -> anyhow::Result<Self> {
+    pub(super) fn start(programs: &Path, flush: Flush, launcher: Launcher) -> anyhow::Result<Self> {
         let set = BrokerSet {
             program: &programs.join("mqbroker"),
             folder: launcher.folder(),
             // A master also listens below its port, so it gets one from the middle of the range.
             port: launcher.addrs()[1].port(),
-            settings: &["flushDiskType=SYNC_FLUSH"],
+            settings: match flush {
+                Flush::Sync => &["flushDiskType=SYNC_FLUSH"],
+                Flush::Async => &["flushDiskType=ASYNC_FLUSH"],
+            },
         };
         let master = set.start_master("SYNC_MASTER")?;
         let mut brokers = set.start_slaves_and_sync(&master, usize::from(SERVERS) - 1)?;
@@ -62,9 +72,13 @@ pub(super) struct JetStream {
 }
 
 impl JetStream {
-    pub(super) fn start(program: &Path, launcher: Launcher) -> anyhow::Result<Self> {
+    pub(super) fn start(program: &Path, flush: Flush, launcher: Launcher) -> anyhow::Result<Self> {
         let addrs = launcher.addrs();
         let routes = addrs.map(|addr| format!("nats://{}", port_above(addr, ROUTE_PORT)));
+        let sync_interval = match flush {
+            Flush::Sync => "always",
+            Flush::Async => "2m",
+        };
         let mut servers = Vec::new();
         for addr in addrs {
             let store = launcher.data_folder(addr);
@@ -72,7 +86,7 @@ impl JetStream {
                 "server_name": addr.port().to_string(),
                 "listen": addr,
                 "http": port_above(addr, MONITOR_PORT),
-                "jetstream": { "store_dir": store.to_string_lossy(), "sync_interval": "always" },
+                "jetstream": { "store_dir": store.to_string_lossy(), "sync_interval": sync_interval },
                 "cluster": { "name": "bench", "listen": port_above(addr, ROUTE_PORT), "routes": routes },
             });
             let file = store.with_extension("conf");

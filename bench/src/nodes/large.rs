@@ -55,9 +55,10 @@ pub(super) fn check_resources(options: &NodesOptions) -> anyhow::Result<()> {
         + queues * DISK_BYTES_PER_QUEUE
         + u64::from(options.rounds) * DISK_BYTES_PER_ROUND;
     let needed = (per_node * u64::from(SERVERS)).div_ceil(GIGABYTE);
-    let folder = options.folder.display();
-    std::fs::create_dir_all(&options.folder).with_context(|| format!("cannot create {folder}"))?;
-    let disk = rustix::fs::statvfs(&options.folder)?;
+    let folder = options.launch.folder.display();
+    std::fs::create_dir_all(&options.launch.folder)
+        .with_context(|| format!("cannot create {folder}"))?;
+    let disk = rustix::fs::statvfs(&options.launch.folder)?;
     let free = disk.f_bavail * disk.f_frsize / GIGABYTE;
     ensure!(
         needed <= free,
@@ -69,7 +70,10 @@ pub(super) fn check_resources(options: &NodesOptions) -> anyhow::Result<()> {
 pub(super) fn run(options: &NodesOptions) -> anyhow::Result<()> {
     let mut bench = Bench {
         options,
-        cluster: Cluster::start(&options.programs, Launcher::new(options, 0, Syncs::Native)?)?,
+        cluster: Cluster::start(
+            &options.launch.programs,
+            Launcher::new(&options.launch, 0, Syncs::Native)?,
+        )?,
         topics: Vec::from_iter((0..options.large.topics).map(|number| format!("Bench{number}"))),
     };
     bench.create_topics()?;
@@ -274,7 +278,7 @@ impl Bench<'_> {
             cluster.nodes[slave].kill()?;
             // The load pauses for the deletion, because a lost machine's files would not burden the other disks.
             std::fs::remove_dir_all(cluster.nodes[slave].folder())?;
-            rustix::fs::syncfs(std::fs::File::open(&options.folder)?)?;
+            rustix::fs::syncfs(std::fs::File::open(&options.launch.folder)?)?;
             // The master may have closed the idle connections meanwhile.
             senders.reconnect(cluster.master()?)?;
             replacements.push(under_load(options, senders, || cluster.restart(slave))?);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::options::NodesOptions;
+use crate::options::LaunchOptions;
 use crate::suite::{Server, TempFolder};
 
 pub(super) const SERVERS: u16 = 3;
@@ -41,7 +41,7 @@ pub(super) struct Launcher {
 
 impl Launcher {
     /// Clusters that run at the same time need different numbers.
-    pub(super) fn new(options: &NodesOptions, number: u16, syncs: Syncs) -> anyhow::Result<Self> {
+    pub(super) fn new(options: &LaunchOptions, number: u16, syncs: Syncs) -> anyhow::Result<Self> {
         let first_port = options.port + number * PORTS_PER_CLUSTER;
         for port in first_port..first_port + PORTS_PER_CLUSTER {
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| {

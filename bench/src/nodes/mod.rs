@@ -1,16 +1,19 @@
 //! Benchmarks of what users deploy: three `minimq node` processes with their defaults, TLS and users.
 //!
 //! `parts` and `large` are the measurements, and `table` prints them. They run the loads of `system` on the nodes of
-//! `cluster` and on the `baselines`, whose processes come from `launch`.
+//! `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` runs one round for
+//! `bench/compare/replicas.py`.
 
 mod baselines;
 mod cluster;
 mod large;
 mod launch;
 mod parts;
+mod replicas;
 mod system;
 mod table;
 
+pub use self::replicas::run as run_replicas;
 use crate::options::{NodesOptions, NodesPart};
 
 /// Measures the chosen parts, each on new servers, and prints the rows of a table as they come.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::baselines::{JetStream, PlainMembers};
+use super::baselines::{Flush, JetStream, PlainMembers};
 use super::cluster::Cluster;
 use super::launch::{Launcher, SERVERS, SYNC_DELAY, Syncs};
 use super::system::{BODY_BYTES, Load, System, checked, run_in_turn};
@@ -28,7 +28,10 @@ const SCRUB_TIME_BETWEEN_ROUNDS: Duration = Duration::from_secs(15);
 const IDLE_TIME_FACTOR: u32 = 5;
 
 fn start_nodes(options: &NodesOptions) -> anyhow::Result<Cluster> {
-    Cluster::start(&options.programs, Launcher::new(options, 0, Syncs::Native)?)
+    Cluster::start(
+        &options.launch.programs,
+        Launcher::new(&options.launch, 0, Syncs::Native)?,
+    )
 }
 
 /// The nodes, and JetStream if its program is given.
@@ -39,9 +42,15 @@ struct Contestants {
 
 impl Contestants {
     fn start(options: &NodesOptions) -> anyhow::Result<Self> {
-        let start = |program| JetStream::start(program, Launcher::new(options, 1, Syncs::Native)?);
+        let start = |program| {
+            JetStream::start(
+                program,
+                Flush::Sync,
+                Launcher::new(&options.launch, 1, Syncs::Native)?,
+            )
+        };
         Ok(Self {
-            jetstream: options.nats.as_deref().map(start).transpose()?,
+            jetstream: options.launch.nats.as_deref().map(start).transpose()?,
             nodes: start_nodes(options)?,
         })
     }
@@ -92,8 +101,8 @@ fn compare_slow_syncs(
     metrics: &[Metric],
     compare: fn(Row, &str, Vec<f64>) -> Row,
 ) -> anyhow::Result<()> {
-    let delayed = || Launcher::new(options, 0, Syncs::Delayed);
-    let traced = || Launcher::new(options, 1, Syncs::Traced);
+    let delayed = || Launcher::new(&options.launch, 0, Syncs::Delayed);
+    let traced = || Launcher::new(&options.launch, 1, Syncs::Traced);
     let measure = |system_name: &str, pair: [&dyn System; 2]| {
         let reports = run_in_turn(options, &pair, load)?;
         let name = format!(
@@ -105,10 +114,10 @@ fn compare_slow_syncs(
             compare(row, "without the delay", metric.of(&reports[1])).print()
         })
     };
-    let start = |launcher| Cluster::start(&options.programs, launcher);
+    let start = |launcher| Cluster::start(&options.launch.programs, launcher);
     measure("nodes", [&start(delayed()?)?, &start(traced()?)?])?;
-    if let Some(program) = &options.nats {
-        let start = |launcher| JetStream::start(program, launcher);
+    if let Some(program) = &options.launch.nats {
+        let start = |launcher| JetStream::start(program, Flush::Sync, launcher);
         measure("JetStream", [&start(delayed()?)?, &start(traced()?)?])?;
     }
     Ok(())
@@ -121,8 +130,11 @@ pub(super) fn light_load(options: &NodesOptions) -> anyhow::Result<()> {
 }
 
 pub(super) fn full_load(options: &NodesOptions) -> anyhow::Result<()> {
-    let members =
-        PlainMembers::start(&options.programs, Launcher::new(options, 2, Syncs::Native)?)?;
+    let members = PlainMembers::start(
+        &options.launch.programs,
+        Flush::Sync,
+        Launcher::new(&options.launch, 2, Syncs::Native)?,
+    )?;
     let contestants = Contestants::start(options)?;
     let mut systems = contestants.systems();
     systems.insert(0, &members);

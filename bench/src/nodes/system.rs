@@ -46,7 +46,7 @@ impl Load {
     }
 }
 
-/// Three running servers that replicate and sync each message.
+/// Three running servers that replicate each message.
 pub(super) trait System {
     fn servers(&self) -> &[Server];
 
