@@ -11,11 +11,12 @@ import tempfile
 from collections import defaultdict
 from pathlib import Path
 
+import chart
 import systems
-from systems import BATCH_DRAIN, BATCH_SENDS, SINGLE_DRAIN, SINGLE_SENDS, Figure
+from chart import Bars
+from systems import BATCH_DRAIN, BATCH_SENDS, OURS, SINGLE_DRAIN, SINGLE_SENDS, Figure
 
-OURS, KAFKA, NATS = "mini-MQ", "Kafka 4.2", "NATS JetStream 2.15"
-COLOURS = {OURS: "#0b6bcb", KAFKA: "#6b7280", NATS: "#b45309"}
+KAFKA, NATS = "Kafka 4.2", "NATS JetStream 2.15"
 LOADS = [SINGLE_SENDS, BATCH_SENDS, SINGLE_DRAIN, BATCH_DRAIN]
 
 # By load and system: a figure for each round.
@@ -48,41 +49,18 @@ def spread(numbers: list[float], digits: int) -> str:
 def table(figures: Figures) -> str:
     lines = ["| load | system | k/s | CPU |", "|---|---|---|---|"]
     for load in LOADS:
-        for system in COLOURS:
+        for system in (OURS, KAFKA, NATS):
             if rounds := figures.get((load, system)):
                 lines.append(f"| {load} | {system} | {spread([one.rate for one in rounds], 0)} | {spread([one.cpu for one in rounds], 2)} |")
     return "\n".join(lines)
 
 
-def chart(figures: Figures) -> str:
-    """An SVG with two columns of bars: the medians of the CPU time and of the rate, as multiples of the other system's.
-
-    CPU time comes first, because each system has its own load generator, which may limit its rate.
-    The speed of a machine varies from day to day, so absolute rates would disagree with those of other benchmarks.
-    """
-    medians = {key: (statistics.median(one.cpu for one in all), statistics.median(one.rate for one in all)) for key, all in figures.items()}
-    others = {load: pair for (load, system), pair in medians.items() if system != OURS}
-    ratios = {(load, system): (cpu / others[load][0], rate / others[load][1]) for (load, system), (cpu, rate) in medians.items()}
-    columns = [(160, "server's CPU per message (less is better)", 2), (490, "rate with each system's own load generator", 1)]
-    heading = f"One server, messages of 1 KiB, {os.cpu_count()} cores shared with the load generator"
-    parts = [f'<text x="10" y="24" font-size="15" font-weight="bold">{heading}</text>']
-    y = 52
-    parts += [f'<text x="{x}" y="{y}">{title}</text>' for x, title, _ in columns]
-    for load in LOADS:
-        y += 28
-        parts.append(f'<text x="10" y="{y}" font-weight="bold">{load}</text>')
-        for system, colour in COLOURS.items():
-            if (load, system) not in medians:
-                continue
-            y += 20
-            parts.append(f'<text x="10" y="{y}">{system}</text>')
-            for column, (x, _, digits) in enumerate(columns):
-                value = ratios[load, system][column]
-                width = round(250 * value / max(pair[column] for pair in ratios.values()))
-                parts.append(f'<rect x="{x}" y="{y - 12}" width="{width}" height="15" fill="{colour}"/>')
-                parts.append(f'<text x="{x + width + 6}" y="{y}">{value:,.{digits}f}&#215;</text>')
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{y + 16}" font-family="sans-serif" font-size="13">'
-    return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
+def draw_chart(figures: Figures) -> str:
+    groups = {}
+    for (load, system), rounds in sorted(figures.items(), key=lambda item: LOADS.index(item[0][0])):
+        if system != OURS:
+            groups[load] = [Bars.of(OURS, figures[load, OURS], rounds), Bars.of(system, rounds, rounds)]
+    return chart.draw(f"One server, messages of 1 KiB, {os.cpu_count()} cores shared with the load generator", groups)
 
 
 def main() -> None:
@@ -102,7 +80,7 @@ def main() -> None:
     figures = measure(target / "release", target / "compare", options.folder.resolve(), options.rounds)
     print(table(figures))
     if options.chart:
-        options.chart.write_text(chart(figures))
+        options.chart.write_text(draw_chart(figures))
 
 
 if __name__ == "__main__":

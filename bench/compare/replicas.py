@@ -17,10 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import chart
 import rabbitmq
 import systems
-from compare import KAFKA, NATS, OURS, spread
-from systems import Cluster, Figure, free_ports, run
+from chart import Bars
+from compare import KAFKA, NATS, spread
+from systems import OURS, Cluster, Figure, free_ports, run
 
 REPLICAS = 3
 PERCENTILES = ["p50", "p99", "p99.9"]
@@ -41,6 +43,11 @@ SYSTEMS = {
 # Those that `minimq-bench replicas` starts and measures, and the number of ports that it needs.
 NATIVE_SYSTEMS = ["minimq-async", "nats", "minimq-sync", "nats-sync", "nodes"]
 NATIVE_PORTS = 60
+# The chart compares each system with the first of its group.
+CHART_GROUPS = {
+    "each message is synced before the answer": ["nodes", "minimq-sync", "nats-sync", "rabbitmq"],
+    "messages are synced later": ["minimq-async", "nats", "kafka"],
+}
 
 
 @dataclass(frozen=True)
@@ -128,6 +135,15 @@ def table(results: dict[Row, list[Round]]) -> str:
     return "\n".join(lines)
 
 
+def draw_chart(results: dict[Row, list[Round]]) -> str:
+    figures = {row.system: [result.figure for result in rounds] for row, rounds in results.items() if not row.load.rate}
+    groups = {}
+    for title, group in CHART_GROUPS.items():
+        if measured := [system for system in group if system in figures]:
+            groups[title] = [Bars.of(SYSTEMS[system], figures[system], figures[measured[0]]) for system in measured]
+    return chart.draw(f"Sends of 1 KiB to three replicas, which share {os.cpu_count()} cores with the load generator", groups)
+
+
 def main() -> None:
     target = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parents[2] / "target")).resolve()
     parser = argparse.ArgumentParser(description=__doc__)
@@ -136,6 +152,7 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=2000, help="messages a second in the load with a consumer (default: 2000)")
     parser.add_argument("--only", nargs="+", choices=SYSTEMS, default=list(SYSTEMS), metavar="SYSTEM", help="measures only some of: %(choices)s")
     parser.add_argument("--folder", type=Path, default=Path(tempfile.gettempdir()), help="where stores are made and removed again")
+    parser.add_argument("--chart", type=Path, help="also writes a chart to this SVG file")
     options = parser.parse_args()
     if min(options.rounds, options.seconds, options.rate) < 1:
         parser.error("--rounds, --seconds and --rate must be 1 or more")
@@ -150,6 +167,8 @@ def main() -> None:
         print(f"{SYSTEMS[row.system]}, {row.load}: {result}", file=sys.stderr)
         results[row].append(result)
     print(table(results))
+    if options.chart:
+        options.chart.write_text(draw_chart(results))
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+OURS = "mini-MQ"
 NATS = "github.com/nats-io/nats-server/v2@v2.15.3"
 ANY_DISK_USE = ["diskSpaceWarningLevelRatio=100", "diskSpaceCleanForciblyRatio=100"]
 # As in Kafka's start scripts.
