@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn a_disk_without_threads_has_all_work_done_on_the_callers_thread() {
         let caller = thread::current().id();
-        let items = vec![(); 1000 * MIN_ITEMS_PER_THREAD];
+        let items = [(); 1000 * MIN_ITEMS_PER_THREAD];
         let work = |(): &()| {
             assert_eq!(thread::current().id(), caller);
             Ok(())
