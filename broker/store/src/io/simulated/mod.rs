@@ -10,43 +10,26 @@
 //! The disk can also be full, fail, hang, or lose its power in the middle of an operation: see [`SimulatedDisk::fail`],
 //! [`SimulatedDisk::set_capacity`], [`SimulatedDisk::hold_syncs`], [`SimulatedDisk::fail_power_before`].
 
+mod faults;
+mod file;
+
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
+use self::faults::Faults;
+pub use self::faults::Operation;
+use self::file::{OpenFile, SimulatedFile};
 use super::open_files::{FileCaches, FileLimit};
 use super::{Disk, DiskFile, FolderEntry, Space};
-use crate::region::{HeapBytes, Region, map_heap};
-
-/// A sector is either written as a whole or lost.
-const SECTOR: usize = 512;
-
-/// Without power, every change fails with this error (EIO).
-const NO_POWER: i32 = 5;
 
 /// The limit of open files. Each disk has its own, so that a test depends neither on other tests nor on the machine.
 const FILE_LIMIT: usize = 4096;
-
-/// Operations that can be made to fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// [`DiskFile::sync_data`].
-    Sync,
-    /// [`DiskFile::write_all_at`] and [`DiskFile::zero`].
-    Write,
-    /// [`DiskFile::read_at`].
-    Read,
-    /// [`DiskFile::allocate`], [`DiskFile::set_len`] and [`Disk::create`].
-    Allocate,
-    /// [`Disk::remove_file`].
-    Remove,
-}
 
 /// A simulated disk. Clones are handles to the same disk.
 #[derive(Clone)]
@@ -106,33 +89,6 @@ impl Namespace {
         }
     }
 }
-
-#[derive(Default)]
-struct Faults {
-    rules: Mutex<FaultRules>,
-    syncs_unblocked: Condvar,
-}
-
-#[derive(Default)]
-struct FaultRules {
-    /// Injected errors: operation, substring of the path, errno.
-    failing: Vec<(Operation, String, i32)>,
-    blocks_syncs: bool,
-    blocked_syncs: usize,
-    capacity: Option<u64>,
-    reserved: u64,
-    maps_copies: bool,
-    used: u64,
-    refused_allocations: u64,
-    /// Number of modifying operations ("changes") started so far.
-    changes: u64,
-    /// From this change on there is no power.
-    powerless_from: Option<u64>,
-    /// Actions, each with the number of the change before which it runs.
-    hooks: Vec<(u64, Hook)>,
-}
-
-type Hook = Box<dyn FnOnce() + Send>;
 
 impl Default for SimulatedDisk {
     fn default() -> Self {
@@ -530,269 +486,6 @@ struct SimulatedLock {
 impl Drop for SimulatedLock {
     fn drop(&mut self) {
         self.disk.state.lock().locked.remove(&self.path);
-    }
-}
-
-impl Faults {
-    /// Called before every change. Counts it, runs the hooks that are due, and fails if the power is off.
-    fn begin_change(&self) -> io::Result<()> {
-        let mut rules = self.rules.lock();
-        let change = rules.changes;
-        rules.changes += 1;
-        let hooks: Vec<_> = rules
-            .hooks
-            .extract_if(.., |(at, _)| *at <= change)
-            .collect();
-        drop(rules);
-        hooks.into_iter().for_each(|(_, act)| act());
-        match self.rules.lock().powerless_from {
-            Some(from) if from <= change => Err(io::Error::from_raw_os_error(NO_POWER)),
-            _ => Ok(()),
-        }
-    }
-
-    fn begin_operation(&self, operation: Operation, path: &Path) -> io::Result<()> {
-        if operation != Operation::Read {
-            self.begin_change()?;
-        }
-        let rules = self.rules.lock();
-        let path = path.to_string_lossy();
-        match rules
-            .failing
-            .iter()
-            .find(|(failing, part, _)| *failing == operation && path.contains(part.as_str()))
-        {
-            Some((_, _, errno)) => Err(io::Error::from_raw_os_error(*errno)),
-            None => Ok(()),
-        }
-    }
-
-    fn allocate_space(&self, bytes: u64) -> io::Result<()> {
-        let mut rules = self.rules.lock();
-        if rules
-            .capacity
-            .is_some_and(|capacity| rules.used + bytes > capacity)
-        {
-            rules.refused_allocations += 1;
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        rules.used += bytes;
-        Ok(())
-    }
-
-    fn release_space(&self, bytes: u64) {
-        let mut rules = self.rules.lock();
-        rules.used = rules.used.saturating_sub(bytes);
-    }
-
-    fn wait_while_syncs_blocked(&self) {
-        let mut rules = self.rules.lock();
-        rules.blocked_syncs += 1;
-        while rules.blocks_syncs {
-            self.syncs_unblocked.wait(&mut rules);
-        }
-        rules.blocked_syncs -= 1;
-    }
-}
-
-struct SimulatedFile {
-    live: Mutex<Arc<HeapBytes>>,
-    durable: Mutex<Vec<u8>>,
-    /// The file's mapping, if any. Only the bytes below its *published* end are complete. Later ones still belong to
-    /// the mapping's writer, so a sync does not make them durable.
-    region: Mutex<Option<std::sync::Weak<Region>>>,
-    modified: Mutex<SystemTime>,
-    faults: Arc<Faults>,
-}
-
-impl SimulatedFile {
-    fn with_content(content: Vec<u8>, faults: Arc<Faults>) -> Self {
-        let live = HeapBytes::zeroed(content.len());
-        live.write(&content, 0);
-        Self {
-            live: Mutex::new(Arc::new(live)),
-            durable: Mutex::new(content),
-            region: Mutex::new(None),
-            modified: Mutex::new(SystemTime::now()),
-            faults,
-        }
-    }
-
-    fn len(&self) -> usize {
-        self.live.lock().len()
-    }
-
-    /// End of the readable bytes: the mapping's published end, or `usize::MAX` if the file is not mapped.
-    fn readable_end(&self) -> usize {
-        match self
-            .region
-            .lock()
-            .as_ref()
-            .and_then(std::sync::Weak::upgrade)
-        {
-            Some(region) => region.published(),
-            None => usize::MAX,
-        }
-    }
-
-    fn live_content(&self) -> Vec<u8> {
-        let live = Arc::clone(&self.live.lock());
-        let mut content = vec![0; live.len()];
-        let end = self.readable_end().min(content.len());
-        live.read(content.get_mut(..end).unwrap_or_default(), 0);
-        content
-    }
-
-    fn content_after_power_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
-        let live = Arc::clone(&self.live.lock());
-        let mut written = vec![0; live.len()];
-        live.read(&mut written, 0);
-        let mut content = self.durable.lock().clone();
-        if content.len() != written.len() && keep() {
-            content.resize(written.len(), 0);
-        }
-        for (old, new) in content.chunks_mut(SECTOR).zip(written.chunks(SECTOR)) {
-            let len = old.len().min(new.len());
-            let (Some(old), Some(new)) = (old.get_mut(..len), new.get(..len)) else {
-                continue;
-            };
-            if old != new && keep() {
-                old.copy_from_slice(new);
-            }
-        }
-        content
-    }
-
-    fn resize(&self, len: usize) -> io::Result<()> {
-        let mut live = self.live.lock();
-        if live.len() == len {
-            return Ok(());
-        }
-        if len > live.len() {
-            self.faults.allocate_space((len - live.len()) as u64)?;
-        } else {
-            self.faults.release_space((live.len() - len) as u64);
-        }
-        let mut content = vec![0; live.len().min(len)];
-        live.read(&mut content, 0);
-        let resized = HeapBytes::zeroed(len);
-        resized.write(&content, 0);
-        *live = Arc::new(resized);
-        Ok(())
-    }
-}
-
-#[derive(Clone)]
-struct OpenFile {
-    path: PathBuf,
-    file: Arc<SimulatedFile>,
-}
-
-impl fmt::Debug for OpenFile {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.path.fmt(formatter)
-    }
-}
-
-impl OpenFile {
-    fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file
-            .faults
-            .begin_operation(Operation::Write, &self.path)?;
-        let end = offset as usize + bytes.len();
-        if end > self.file.len() {
-            self.file.resize(end)?;
-        }
-        self.file.live.lock().write(bytes, offset as usize);
-        *self.file.modified.lock() = SystemTime::now();
-        Ok(())
-    }
-}
-
-impl DiskFile for OpenFile {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.file.len() as u64)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file
-            .faults
-            .begin_operation(Operation::Allocate, &self.path)?;
-        self.file.resize(len as usize)
-    }
-
-    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.file
-            .faults
-            .begin_operation(Operation::Allocate, &self.path)?;
-        self.file
-            .resize(self.file.len().max((offset + len) as usize))
-    }
-
-    fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
-        let len = len.min((self.file.len() as u64).saturating_sub(offset));
-        self.write(&vec![0; len as usize], offset)
-    }
-
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file
-            .faults
-            .begin_operation(Operation::Read, &self.path)?;
-        Ok(self.file.live.lock().read(buffer, offset as usize))
-    }
-
-    fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.read_at(buffer, offset)
-    }
-
-    /// Sectors of zeros count as a hole, as in a sparse copy of a file.
-    fn trailing_hole(&self) -> Option<u64> {
-        const ZEROS: [u8; SECTOR] = [0; SECTOR];
-        let content = self.file.live_content();
-        let is_hole = |sector: &&[u8]| ZEROS.starts_with(sector);
-        let holes = content.chunks(SECTOR).rev().take_while(is_hole);
-        let hole_len: usize = holes.map(<[u8]>::len).sum();
-        (hole_len > 0).then_some((content.len() - hole_len) as u64)
-    }
-
-    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        // Only bytes that were published before the sync are durable after it.
-        let published = self.file.readable_end();
-        self.file.faults.wait_while_syncs_blocked();
-        self.file
-            .faults
-            .begin_operation(Operation::Sync, &self.path)?;
-        let live = Arc::clone(&self.file.live.lock());
-        let mut durable = self.file.durable.lock();
-        durable.resize(live.len(), 0);
-        let end = published.min(live.len());
-        live.read(durable.get_mut(..end).unwrap_or_default(), 0);
-        Ok(())
-    }
-
-    fn modified(&self) -> io::Result<SystemTime> {
-        Ok(*self.file.modified.lock())
-    }
-
-    fn map(&self, published: usize) -> io::Result<Arc<Region>> {
-        let live = Arc::clone(&self.file.live.lock());
-        let region = if self.file.faults.rules.lock().maps_copies {
-            let mut content = vec![0; live.len()];
-            live.read(&mut content, 0);
-            let copy = HeapBytes::zeroed(content.len());
-            copy.write(&content, 0);
-            let file = self.clone();
-            let save = move |bytes: &[u8], at: usize| file.write(bytes, at as u64);
-            Region::of_copy(map_heap(Arc::new(copy)), published, Box::new(save))
-        } else {
-            Region::new(map_heap(live), published)
-        };
-        *self.file.region.lock() = Some(Arc::downgrade(&region));
-        Ok(region)
     }
 }
 
