@@ -5,6 +5,8 @@ use minimq_testkit::layers::{Order, SourceTree};
 /// The crate's modules, from the lowest layer to the highest. Each may import only those listed before it.
 const ORDER: Order = Order(&[
     "output",
+    "options/values",
+    "options/nodes",
     "options",
     "measure",
     "noise",
