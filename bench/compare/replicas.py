@@ -40,9 +40,11 @@ SYSTEMS = {
     "rabbitmq": "RabbitMQ 4.2, quorum queue",
     "nodes": f"{OURS}, default nodes",
 }
-# Those that `minimq-bench replicas` starts and measures, and the number of ports that it needs.
+# Those that `minimq-bench replicas` starts and measures.
 NATIVE_SYSTEMS = ["minimq-async", "nats", "minimq-sync", "nats-sync", "nodes"]
+# As `minimq-bench replicas --help` asks for them: the number of free ports, and the systems that need --nats.
 NATIVE_PORTS = 60
+NATS_SYSTEMS = {"nats", "nats-sync"}
 # The chart compares each system with the first of its group.
 CHART_GROUPS = {
     "each message is synced before the answer": ["nodes", "minimq-sync", "nats-sync", "rabbitmq"],
@@ -87,19 +89,21 @@ class Bench:
     seconds: int
 
     @property
-    def loads(self) -> list[Load]:
-        return [Load(rate=None), Load(self.rate)]
+    def loads(self) -> dict[str, Load]:
+        """By their names in the reports of minimq-bench."""
+        return {"send": Load(rate=None), "end to end": Load(self.rate)}
 
     def native_rounds(self, chosen: list[str]) -> Iterator[tuple[Row, Round]]:
         """The systems that minimq-bench can start take turns, with new servers each time."""
         for system in [system for system in NATIVE_SYSTEMS if system in chosen] * self.rounds:
-            nats = ["--nats", systems.nats_server(self.installed)] if system.startswith("nats") else []
+            nats = ["--nats", systems.nats_server(self.installed)] if system in NATS_SYSTEMS else []
             launch = ["--programs", self.programs, *nats, "--folder", self.folder, "--port", free_ports(NATIVE_PORTS)[0]]
             timing = ["--rate", self.rate, "--warmup", WARM_UP_SECONDS, "--seconds", self.seconds]
             os.sync()
             reports = run(self.programs / "minimq-bench", "replicas", system, *launch, *timing)
-            for load, report in zip(self.loads, reports.splitlines(), strict=True):
-                yield Row(system, load), Round.of(json.loads(report), load)
+            for report in map(json.loads, reports.splitlines()):
+                load = self.loads[report["what"]]
+                yield Row(system, load), Round.of(report, load)
 
     def java_rounds(self, system: str, cluster: Cluster, main_class: str, jars: Path, jit_seconds: int) -> Iterator[tuple[Row, Round]]:
         """One generator runs all rounds of a load on the same servers, so that the code of both stays compiled."""
@@ -108,7 +112,7 @@ class Bench:
         with tempfile.TemporaryDirectory(dir=self.folder) as classes:
             run("javac", "-proc:none", "-cp", f"{jars}/*", "-d", classes, *sources)
             generator = ["java", "-Xmx1g", "-cp", f"{classes}:{jars}/*", main_class, cluster.address]
-            for load in self.loads:
+            for load in self.loads.values():
                 reports = run(*generator, load.rate or 0, discarded + self.rounds, WARM_UP_SECONDS, self.seconds, *cluster.pids)
                 for report in reports.splitlines()[-self.rounds :]:
                     yield Row(system, load), Round.of(json.loads(report), load)
