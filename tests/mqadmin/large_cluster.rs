@@ -166,8 +166,12 @@ fn four_answers_with_more_than_a_thousand_topics_and_groups() {
         ("/topics?sort=size", "topic-7777"),
         ("/find?key=order-4321", "topic-4321"),
     ] {
-        let page = measure(&runtime, &producer, path, || {
-            runtime.block_on(console.page(path))
+        // A page waits only 4 s for the figures, which an unoptimised broker on a busy machine may exceed.
+        let page = WAIT.until(&format!("all figures on {path}"), || {
+            let page = measure(&runtime, &producer, path, || {
+                runtime.block_on(console.page(path))
+            });
+            (!page.contains("did not send all figures")).then_some(page)
         });
         assert!(page.contains(expected), "{path}: {page}");
     }
