@@ -22,7 +22,7 @@ use minimq_protocol::SerializeType;
 
 pub(crate) use self::nodes::{LaunchOptions, NodesPart, ReplicatedSystem};
 pub use self::nodes::{NodesOptions, ReplicasOptions};
-pub(crate) use self::values::seconds;
+use self::values::{default_folder, seconds};
 
 /// Load for a broker, from one thread.
 #[derive(Debug, Parser)]
@@ -108,7 +108,7 @@ pub struct ProductionOptions {
     #[arg(long, required_if_eq("parts", "start"))]
     pub(crate) baseline: Option<PathBuf>,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// Port of the master. The master also listens on this port plus 1, and minus 2.
     #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
@@ -163,7 +163,7 @@ pub struct BuildsOptions {
     #[arg(long)]
     pub(crate) baseline: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// How often both are started. Each start brings ten rounds of each load.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
@@ -208,7 +208,7 @@ pub struct CatalogOptions {
     #[arg(long)]
     pub(crate) programs: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// Number of broker sets.
     #[arg(long, default_value_t = 20)]
@@ -237,7 +237,7 @@ pub struct DedupOptions {
     #[arg(long)]
     pub(crate) baseline: Option<PathBuf>,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// How often each row is measured.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
@@ -280,7 +280,7 @@ pub struct ArchiveOptions {
     #[arg(long)]
     pub(crate) broker: PathBuf,
     /// Where stores and archives are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// How often each pair is measured.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
@@ -512,7 +512,7 @@ pub struct PairsOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// Runs the loads that read from the disk, instead of the others. They need a limit of 512 MiB of memory.
     #[arg(long)]
@@ -538,7 +538,7 @@ pub struct QuotasOptions {
     #[arg(long)]
     pub before: Option<PathBuf>,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// The quota in messages per second. A flood has ten times as many.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
@@ -558,7 +558,7 @@ pub struct SuiteOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// How often each load is run against each server.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -600,7 +600,7 @@ pub struct FilterOptions {
     #[arg(long)]
     pub filter_server: PathBuf,
     /// Where the store is made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// Topic.
     #[arg(long, default_value = "Bench")]
@@ -629,7 +629,7 @@ pub struct ReplicationOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// Port of the master. The master also listens on this port plus 1, and minus 2.
     #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
@@ -658,7 +658,7 @@ pub struct TimersOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// How often the table is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -684,7 +684,7 @@ pub struct ReceiveOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// How often the messages are received, each time by a new group. One more round warms up.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
@@ -710,7 +710,7 @@ pub struct ProxyOptions {
     #[arg(long)]
     pub broker: PathBuf,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub folder: PathBuf,
     /// How often each system sends and receives. One more round warms up.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::values::seconds;
+use super::values::{default_folder, seconds};
 
 /// Options of `replicas`.
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ pub(crate) struct LaunchOptions {
     #[arg(long)]
     pub(crate) nats: Option<PathBuf>,
     /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = std::env::temp_dir().join("minimq-bench"))]
+    #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
     /// The first of the free ports on loopback: 60 for `replicas`, and 180 for `nodes`.
     #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65000))]
