@@ -21,6 +21,7 @@ use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_protocol::internal::member_health::{HealthSample, UnhealthyMembers};
 use minimq_remoting::internal::NameServers;
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
+use minimq_store::Epoch;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::{BrokerConfig, own_account};
@@ -196,6 +197,9 @@ pub(crate) trait Peers: Send + Sync {
 
     /// The epoch of the last record in another broker's log, if that broker reports it.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
+
+    /// All epochs of another broker's log. The list is empty if that broker has none, or is too old to report them.
+    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>>;
 
     /// The ranges of another broker's log that it skips as corrupt.
     fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;

@@ -65,7 +65,7 @@ use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_remoting::Credentials;
-use minimq_store::{CommitLog, LogRead, PhysicalOffset, Store, StoreError, internal};
+use minimq_store::{CommitLog, Epoch, LogRead, PhysicalOffset, Store, StoreError, internal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -130,6 +130,12 @@ pub(crate) struct Replication {
     /// Cancelling this token restarts the broker.
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,
+}
+
+/// The epochs of a store's log. A store that was never replicated has none.
+pub(crate) fn epochs_of(store: &Store) -> Vec<Epoch> {
+    let epoch_state = store.log_store().epochs();
+    epoch_state.map_or_else(Vec::new, |epoch_state| epoch_state.epochs)
 }
 
 /// Runs disk I/O on a thread for blocking work.

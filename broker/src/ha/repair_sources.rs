@@ -14,13 +14,14 @@ use minimq_protocol::header::LONGEST_LOG_READ;
 use minimq_store::internal::{
     DamageState, DamagedPart, Patch, first_intact_run, intact_len, next_intact_record,
 };
-use minimq_store::{Store, StoreError};
+use minimq_store::{PhysicalOffset, Store, StoreError, common_point};
 
 use crate::base::{MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::log::damage::awaiting_repair_message;
 use crate::log::records::read_bytes;
 
+use super::epochs_of;
 use super::promotion::members_of_set;
 
 /// How long a member may take for an answer.
@@ -255,7 +256,11 @@ impl<'a> RepairSources<'a> {
         let remote_range = self.peers.log_range(Target::new(address, TIMEOUT)).await?;
         let start = part.start.max(remote_range.start);
         let end = part.end.min(remote_range.end).min(start + MAX_REPAIR_LEN);
-        if end <= start || !self.has_same_log(address, part, &remote_range).await? {
+        if end <= start {
+            return Ok(None);
+        }
+        let end = end.min(self.common_end(address, part, &remote_range).await?);
+        if end <= start {
             return Ok(None);
         }
         let bytes = self.read(address, start..end).await?;
@@ -274,33 +279,56 @@ impl<'a> RepairSources<'a> {
         }))
     }
 
-    /// Whether the member's log has not diverged from the local one at `part`, so that it is safe to copy from.
+    /// The offset below which `part` is safe to copy from a member, because its log has not diverged from the local one.
     /// `remote_range` is the range of the member's log.
-    async fn has_same_log(
+    async fn common_end(
         &self,
         address: &str,
         part: &Range<i64>,
         remote_range: &Range<i64>,
-    ) -> Result<bool, PeerError> {
-        // Logs that have the same record after the part have not diverged before it. If the part ends the log, compare
-        // the bytes before it instead.
+    ) -> Result<i64, PeerError> {
         let log = self.store.log();
-        let record_after =
-            |distance| may_block(|| next_intact_record(log, part.end + distance)).ok();
-        let probes: Vec<i64> = if part.end < log.max_offset().get() {
-            PROBE_DISTANCES
-                .into_iter()
-                .filter_map(record_after)
-                .collect()
-        } else {
-            vec![part.start - HEAD_LEN]
-        };
-        let probes = probes.into_iter().map(|at| at..at + HEAD_LEN);
-        // The member's log may end right after the part, so that no probe fits. As a last resort, compare the part's
-        // own head, and then its rest: one of them may be undamaged locally.
-        let head = part.start..part.start + HEAD_LEN;
+        let local_end = log.max_offset();
+        let is_tail = part.end >= local_end.get();
+        let head_at = |at| at..at + HEAD_LEN;
+        // Logs that have the same record after the part have not diverged before it.
+        if !is_tail {
+            let record_after =
+                |distance| may_block(|| next_intact_record(log, part.end + distance)).ok();
+            let records = PROBE_DISTANCES.into_iter().filter_map(record_after);
+            let probes = records.map(head_at).collect();
+            if self.has_equal_range(address, probes, remote_range).await? {
+                return Ok(part.end);
+            }
+        }
+        // The logs may diverge within the part, where only their epochs can show it. The local epochs say nothing about
+        // records beyond the local end.
+        if part.end <= local_end.get() {
+            let member = Target::new(address, TIMEOUT);
+            let remote_epochs = self.peers.epoch_history(member).await?;
+            let remote_log = (&remote_epochs[..], PhysicalOffset(remote_range.end));
+            if let Some(point) = common_point((&epochs_of(self.store), local_end), remote_log) {
+                return Ok(point.get());
+            }
+        }
+        // As a last resort, compare the bytes before a tail, the part's own head, and then its rest: one of them may be
+        // undamaged locally.
+        let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
+        let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
-        for range in probes.chain([head, rest]) {
+        let probes = before.into_iter().chain([head, rest]).collect();
+        let is_same_log = self.has_equal_range(address, probes, remote_range).await?;
+        Ok(if is_same_log { part.end } else { part.start })
+    }
+
+    /// Whether the member's log equals the local one in at least one of the ranges `probes`.
+    async fn has_equal_range(
+        &self,
+        address: &str,
+        probes: Vec<Range<i64>>,
+        remote_range: &Range<i64>,
+    ) -> Result<bool, PeerError> {
+        for range in probes {
             if !range.is_empty()
                 && remote_range.start <= range.start
                 && range.end <= remote_range.end

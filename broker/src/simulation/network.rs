@@ -30,6 +30,7 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_remoting::internal::{NameServers, client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
+use minimq_store::Epoch;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
@@ -38,6 +39,7 @@ use crate::base::{
     RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
+use crate::ha::epochs_of;
 use crate::log::records::read_bytes;
 use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
@@ -549,6 +551,11 @@ impl Peers for SimulatedPeers {
             let epochs = broker.store.log_store().epochs()?;
             Some(epochs.last_epoch(broker.store.log().max_offset()))
         }))
+    }
+
+    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>> {
+        let broker = self.broker_at(broker.address).ok_or_else(no_answer);
+        ready_call(broker.map(|broker| epochs_of(&broker.store)))
     }
 
     fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {

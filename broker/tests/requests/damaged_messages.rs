@@ -273,6 +273,62 @@ async fn an_incomplete_write_is_not_replaced_by_the_record_of_a_later_master() {
     set.slave.stop().await;
 }
 
+/// Zeroes a master's log from byte `first_zero` of its last replicated message into a message that its successor lacks.
+/// Only the replicated message may be copied from that successor.
+async fn repair_damage_across_a_failover(first_zero: i64) {
+    let set = Set::start().await;
+    let settings = [FILES, &set.name_server];
+    let store_of_slave = killed(set.slave).await;
+    let mut unreplicated = Vec::new();
+    for _ in 0..2 {
+        set.master.send("T", &[], &"x".repeat(20_000)).await;
+        unreplicated.push(newest(&set.master, "T").await);
+    }
+    set.master.broker.store.flush_queues().unwrap();
+    let folder = killed(set.master).await;
+    let hole = set.places[2].start + first_zero..unreplicated[0].start + BODY;
+    overwrite(
+        folder.path(),
+        hole.start,
+        &vec![0; (hole.end - hole.start) as usize],
+    );
+
+    let successor = Harness::start_in(store_of_slave, &[settings, SLAVE].concat()).await;
+    let common_end = end(&successor) as usize;
+    assert_eq!(elect(&successor, true).await.code, 0);
+    successor.send("T", &[], "of the successor").await;
+    let old = Harness::start_in(folder, &[settings, NEW_SLAVE].concat()).await;
+    let [repaired, source] =
+        [&old, &successor].map(|broker| std::fs::read(log_file(broker.folder.path(), 0)).unwrap());
+    assert!(
+        repaired[..common_end] == source[..common_end],
+        "the common part is not repaired"
+    );
+    assert!(
+        repaired[common_end..hole.end as usize]
+            .iter()
+            .all(|byte| *byte == 0),
+        "the log has records of another epoch"
+    );
+
+    let old = until_restarted(old).await;
+    has_all(&old, &successor).await;
+    assert_eq!(consume(&old).await[..ALL.len()], ALL);
+    assert_eq!(damaged_parts(&old), 0);
+    old.stop().await;
+    successor.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_copies_no_record_from_beyond_the_point_where_two_logs_diverge() {
+    repair_damage_across_a_failover(BODY).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_copies_up_to_the_point_where_two_logs_diverge_even_if_no_byte_can_be_compared() {
+    repair_damage_across_a_failover(0).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_waits_for_no_slave_after_what_looks_like_an_incomplete_write() {
     let set = Set::start().await;

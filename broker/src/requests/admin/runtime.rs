@@ -16,6 +16,8 @@ use minimq_store::internal::{all_counters, room_below_disk_limit};
 use minimq_store::io::Space;
 
 use crate::config::WhenAlone;
+use crate::ha::epochs_of;
+use crate::requests::outgoing::epoch_history;
 use crate::services::Broker;
 use crate::statistics::Rate;
 
@@ -37,6 +39,10 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     }
     table.add_thread_pool_queues(broker);
     table.add_stage_counters(broker);
+    if request.ext.contains(epoch_history::KEY) {
+        let epochs = epochs_of(&broker.store);
+        table.put(epoch_history::KEY, epoch_history::encode(&epochs));
+    }
     Ok(success(request).with_body(KvTable { table: table.0 }.to_wire()))
 }
 

@@ -2,6 +2,7 @@
 //! that are implemented here, so that the simulation test can replace the network.
 //!
 //! * `attachments`: detects filters that other brokers apply to a consumer group, but that this broker lacks
+//! * `epoch_history`: the form in which members of a set report the epochs of their logs to each other
 //! * `filter_servers`: calls to the filter servers, the processes that run message filters
 //! * `group_settings`: copies a missing consumer group's settings from another broker
 //! * `name_servers`: the transport for reading and changing cluster-wide metadata
@@ -12,6 +13,7 @@
 //! * `readers`: keeps a topic's existing consumer groups from skipping messages when it is extended to this broker
 
 mod attachments;
+pub(super) mod epoch_history;
 mod filter_servers;
 mod group_settings;
 mod name_servers;

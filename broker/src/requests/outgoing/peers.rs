@@ -39,6 +39,7 @@ use minimq_protocol::internal::{
 };
 use minimq_remoting::Client;
 use minimq_remoting::internal::{NameServers, local_address};
+use minimq_store::Epoch;
 use tokio::net::TcpStream;
 
 use crate::base::{
@@ -47,6 +48,7 @@ use crate::base::{
 };
 use crate::config::BrokerConfig;
 
+use super::epoch_history;
 use super::name_servers::ConfiguredNameServers;
 
 /// A field of the answer to `GET_DEPLOYED_FILTERS`: how many filter attachments were left out, because the caller may
@@ -453,6 +455,18 @@ impl Peers for RemotePeers {
                 .await?
                 .get("commitLogEpoch")
                 .and_then(|epoch| epoch.parse().ok()))
+        })
+    }
+
+    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>> {
+        let request =
+            Command::request(request::GET_BROKER_RUNTIME_INFO).with_ext(epoch_history::KEY, "true");
+        self.call(broker, request, |answer| {
+            let stats = KvTable::from_json(&answer.body).map_err(malformed_answer)?;
+            match stats.table.get(epoch_history::KEY) {
+                Some(text) => epoch_history::decode(text).map_err(malformed_answer),
+                None => Ok(Vec::new()),
+            }
         })
     }
 
