@@ -329,6 +329,7 @@ impl<'b> CopySession<'b> {
             if !self.is_log_verified && logs_match {
                 self.adopt_epochs().await?;
                 self.is_log_verified = true;
+                self.replication.log.begin_catching_up(self.master_end);
             }
             if self.is_log_verified && is_slave {
                 self.replication

@@ -194,7 +194,7 @@ impl Master {
     }
 
     /// The health problem of a slave that is not replicating, including during its first attempt. An unreachable master
-    /// only degrades the slave, which still serves consumers.
+    /// only degrades the slave, which may still serve consumers.
     pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,

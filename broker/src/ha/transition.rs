@@ -506,6 +506,7 @@ impl Replication {
             self.complete_copied_tables();
         }
         self.lead_journal()?;
+        self.log.mark_caught_up();
         // Keep the offsets that consumers committed here while the master was unreachable.
         self.positions.adopt_commits_of_slave();
         Ok(())

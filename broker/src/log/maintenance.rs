@@ -115,11 +115,13 @@ impl Log {
                 is_from_log,
             } => {
                 // `Following` is a slave, or a master that has yet to make its journal writable. Such a master always
-                // has work. A slave has work if the journal's queue has unread records.
+                // has work. A slave has work if the journal's queue has unread records, or if it is about to catch up.
+                let dispatched = self.store.dispatcher().position().get();
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_need_marking
                     || !self.config.get().is_slave()
                     || queue.is_some_and(|queue| queue.physical_end() > read_to)
+                    || self.freshness.lock().catches_up_at(dispatched)
             }
         }
     }
@@ -165,7 +167,10 @@ impl Log {
             .map(|writer| self.is_snapshot_due(&writer))
         else {
             // Only a master gets a writer. A slave applies the new records.
-            return self.journal.catch_up_and_mark_exports();
+            let dispatched = self.store.dispatcher().position().get();
+            self.journal.catch_up_and_mark_exports()?;
+            self.record_applied(dispatched);
+            return Ok(());
         };
         // Return a failure of the snapshot only at the end, so that the buffered offsets are written anyway.
         let snapshot = if is_due {

@@ -10,6 +10,7 @@
 //! | `slaves` | the connected slaves, and the changes that wait for them |
 //! | `durable` | waits until a change is flushed and replicated as configured |
 //! | `catch_up` | whether the tables have caught up with the catalog, the cluster-wide settings at the name servers |
+//! | `freshness` | whether a slave's queues and tables have caught up with its elected master |
 //! | `copies` | appends copies of delayed and transactional messages |
 //! | `damage` | refusals while a corrupt part of the log awaits repair |
 //! | `maintenance` | periodic work on the journal |
@@ -28,6 +29,7 @@ mod durable;
 mod expiry_clock;
 mod export;
 pub(crate) mod exports;
+mod freshness;
 mod import;
 pub(crate) mod journal;
 mod maintenance;
@@ -49,6 +51,7 @@ use crate::base::{Mutex, Refusal};
 use crate::config::BrokerConfig;
 use crate::state::Tables;
 
+use freshness::Freshness;
 use journal::{Journal, StoreLog, Writer};
 use slaves::Slaves;
 
@@ -71,6 +74,7 @@ pub(crate) struct Log {
     pub(crate) expiry_clock: Arc<ExpiryClock>,
     /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
     pub(crate) last_backup_ms: AtomicI64,
+    freshness: Mutex<Freshness>,
     /// Why the journal's last maintenance tick has failed.
     tick_error: Mutex<Option<String>>,
     /// Whether a slave has asked the master to write a full snapshot of the tables to the journal.
@@ -104,6 +108,7 @@ impl Log {
             catch_up: CatalogCatchUp::new(journal.tables().catalog.clone()),
             journal,
             last_backup_ms: AtomicI64::new(0),
+            freshness: Mutex::default(),
             tick_error: Mutex::default(),
             snapshot_requested: AtomicBool::new(false),
             archive_from: AtomicI64::new(archive_from),

@@ -12,12 +12,12 @@ use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::internal::request_traits::Trait;
-use minimq_remoting::{Answers, CloseReason};
+use minimq_remoting::Answers;
 
 use crate::log::Phase;
 use crate::services::Broker;
 
-use super::access;
+use super::{access, offsets};
 
 /// How long a request waits for the broker to catch up. A connection is not read while its requests wait, so the next
 /// request can be delayed by twice this time. That must stay below 1 s, the extra time that the gRPC proxy allows for
@@ -52,12 +52,13 @@ pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &
     }
 }
 
-/// Refuses a request. For an offset query, closes the connection instead, so that the consumer retries. RocketMQ's
-/// consumer would treat any error as "no offset", and skip to the end of the queue.
+/// Refuses a request that is not admitted after its wait.
 pub(super) fn refuse(broker: &Broker, command: &Command, answers: &mut Answers<'_>) {
     if command.code == request::QUERY_CONSUMER_OFFSET {
-        let reason = CloseReason::Requested("the broker does not follow the catalog yet");
-        answers.connection().close(reason);
+        offsets::refuse_query(
+            answers.connection(),
+            "the broker does not follow the catalog yet",
+        );
     } else {
         let id = command.id();
         answers.answer(id, broker.catalog.refusal().to_answer(id));

@@ -10,6 +10,7 @@ use minimq_protocol::header::{
     GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
 };
+use minimq_remoting::{CloseReason, Connection};
 use minimq_store::{QueueOffset, StoreError};
 
 use crate::base::Refusal;
@@ -31,8 +32,21 @@ pub(crate) fn update(
     Ok(PendingResponse::after(change, success(request)))
 }
 
+/// Refuses an offset query by closing its connection, so that the consumer retries. RocketMQ's consumer would treat any
+/// error as "no offset", and skip to the end of the queue.
+pub(super) fn refuse_query(connection: &Connection, reason: &'static str) {
+    connection.close(CloseReason::Requested(reason));
+}
+
 /// Returns a group's committed offset (code 14).
 pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
+    if cx.broker.log.has_yet_to_catch_up() {
+        refuse_query(
+            cx.connection(),
+            "the slave has not caught up with a master yet",
+        );
+        return Ok(());
+    }
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
     let queue = GroupQueue::new(group, topic, queue_id);

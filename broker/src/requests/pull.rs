@@ -7,7 +7,6 @@ use std::time::Duration;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{FOR_ACCOUNT, FOR_GROUP, PullMessageRequest};
-use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId};
 use minimq_store::{Blocking, ReadError};
@@ -76,7 +75,7 @@ fn decide(
     plan: &mut PullPlan,
 ) -> Outcome {
     let pulls = &cx.broker.pulls;
-    if must_withhold_messages(cx, header.consumer_group) {
+    if must_withhold_messages(cx, plan) {
         return Outcome::Withheld;
     }
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
@@ -140,7 +139,7 @@ fn respond(
         }
         Outcome::Throttled => spawn(plan.read_throttled(pulls.clone(), answers.later(id))),
         Outcome::Withheld => {
-            spawn(plan.redirect_to_master(pulls.clone(), answers.later(id).held()))
+            spawn(plan.redirect_after_delay(pulls.clone(), answers.later(id).held()))
         }
         Outcome::Refused(refusal) => answers.answer(id, refusal.to_answer(id)),
     }
@@ -155,15 +154,16 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
     Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
 }
 
-/// Whether this is a slave that must not serve the group: its queues may be outdated, and it forwards the group's
-/// offset commits to the master.
+/// Whether this is a slave that must not serve the group. Either it has yet to catch up with its master, or it may have
+/// fallen behind again while it forwards the group's offset commits there.
 ///
 /// The master may have deleted and recreated the topic meanwhile. An offset from the old topic, committed there, would
-/// make the group skip messages of the new one. Admin tools are exempt, because they commit no offsets.
-fn must_withhold_messages(cx: &RequestContext<'_, '_>, group: &str) -> bool {
-    cx.broker.replication.may_be_outdated()
-        && cx.session.forwarded.should_forward(cx.broker)
-        && group != TOOLS_CONSUMER_GROUP
+/// make the group skip messages of the new one.
+fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool {
+    let broker = cx.broker;
+    let is_behind = broker.log.has_yet_to_catch_up()
+        || broker.replication.may_be_outdated() && cx.session.forwarded.should_forward(broker);
+    is_behind && plan.needs_current_queue()
 }
 
 /// Whether the caller has an account with which a filter server can register. Only such a caller may charge a pull to the quota

@@ -82,6 +82,10 @@ impl Pulls {
         if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
+        // A slave that has found a master again is woken by that master's old messages.
+        if self.log.has_yet_to_catch_up() && plan.needs_current_queue() {
+            return plan.redirect_to_master(self, responder);
+        }
         // Try without blocking this thread. The next call falls back to a disk read if necessary.
         let read = plan.read(self, Blocking::Refused);
         plan.respond_or_read_from_disk(self, responder, read);

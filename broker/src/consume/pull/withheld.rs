@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_remoting::Responder;
 use minimq_store::GetStatus;
 
@@ -17,10 +18,21 @@ use super::{Pulls, status_name};
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
 impl PullPlan {
+    /// Whether an outdated queue could make the reader skip messages. Admin tools are exempt, because they commit no
+    /// offsets.
+    pub(crate) fn needs_current_queue(&self) -> bool {
+        *self.group != *TOOLS_CONSUMER_GROUP
+    }
+
+    /// Redirects a pull that has just arrived, after [`RESPONSE_DELAY`].
+    pub(crate) async fn redirect_after_delay(self, pulls: Arc<Pulls>, responder: Responder) {
+        tokio::time::sleep(RESPONSE_DELAY).await;
+        self.redirect_to_master(&pulls, responder);
+    }
+
     /// Sends an empty response that suggests the master. An error response would not work: an Apache RocketMQ consumer
     /// would pause for seconds, and then ask the same broker again.
-    pub(crate) async fn redirect_to_master(self, pulls: Arc<Pulls>, responder: Responder) {
-        tokio::time::sleep(RESPONSE_DELAY).await;
+    pub(super) fn redirect_to_master(&self, pulls: &Pulls, responder: Responder) {
         let reader = pulls.store.reader();
         let header = PullMessageResponse {
             suggest_which_broker_id: 0,

@@ -1,0 +1,55 @@
+//! Tracks whether a slave of an elected master has caught up, so that consumers never see it in an old state.
+//!
+//! A member may start with a store of any age, and then passes through its master's history. Meanwhile it can have the
+//! messages and offsets of a topic that was since deleted and created again. A consumer would take such an offset to
+//! the master, and skip messages of the new topic.
+
+use super::Log;
+
+/// How the queues and tables of an elected set's member relate to those of its master.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Freshness {
+    /// This broker has neither copied a master nor been master since its start.
+    #[default]
+    Unknown,
+    /// They do not yet cover the log up to `master_end`, where the master's log ended when this slave connected.
+    CatchingUp { master_end: i64 },
+    /// They have caught up with the last master. This lasts while the set has no master, so that consumers can read on.
+    CaughtUp,
+}
+
+impl Freshness {
+    /// Whether applying the journal up to the log offset `dispatched` completes a catch-up.
+    pub(super) fn catches_up_at(self, dispatched: i64) -> bool {
+        matches!(self, Self::CatchingUp { master_end } if dispatched >= master_end)
+    }
+}
+
+impl Log {
+    /// Whether this slave must give consumers neither messages nor offsets yet. This never holds with configured roles,
+    /// where no election replaces a lost master, and consumers depend on whatever its slave has.
+    pub(crate) fn has_yet_to_catch_up(&self) -> bool {
+        let config = self.config.get();
+        config.is_slave()
+            && config.store.enable_controller_mode
+            && *self.freshness.lock() != Freshness::CaughtUp
+    }
+
+    /// Called before a slave appends anything from a new connection to its master.
+    pub(crate) fn begin_catching_up(&self, master_end: i64) {
+        *self.freshness.lock() = Freshness::CatchingUp { master_end };
+    }
+
+    /// Called when this broker becomes master.
+    pub(crate) fn mark_caught_up(&self) {
+        *self.freshness.lock() = Freshness::CaughtUp;
+    }
+
+    /// Called when a slave's queues and tables cover the log up to the offset `dispatched`.
+    pub(super) fn record_applied(&self, dispatched: i64) {
+        let mut freshness = self.freshness.lock();
+        if freshness.catches_up_at(dispatched) {
+            *freshness = Freshness::CaughtUp;
+        }
+    }
+}
