@@ -38,7 +38,7 @@ use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
 use super::master::MasterAddresses;
 use super::range::{CopyStart, LogBounds, LogMismatch};
-use super::{Replication, blocking, range};
+use super::{Replication, blocking, epochs_of, range};
 
 /// Pause before the slave connects again.
 const RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
@@ -256,8 +256,8 @@ impl Follower<'_> {
             let compared_all = self.compare_len >= self.replication.store.log().max_offset().get();
             let ended = match ended {
                 // Nothing earlier can be compared: the master has deleted that part.
-                CopyError::Mismatch(LogMismatch::CompareMore(_)) if compared_all => {
-                    CopyError::Mismatch(LogMismatch::Unrelated)
+                CopyError::Mismatch(LogMismatch::CompareMore(first)) if compared_all => {
+                    CopyError::Mismatch(LogMismatch::DiffersFromStart(first))
                 }
                 CopyError::Mismatch(LogMismatch::CompareMore(from)) => {
                     tracing::info!(
@@ -372,8 +372,7 @@ impl Follower<'_> {
         let (start, master_end) = match &master_log {
             Some(master_log) => {
                 self.truncation_policy = self.replication.truncation_policy(master_log);
-                let epoch_state = self.replication.store.log_store().epochs();
-                let epochs = epoch_state.map_or_else(Vec::new, |epoch_state| epoch_state.epochs);
+                let epochs = epochs_of(&self.replication.store);
                 let start =
                     CopyStart::by_epochs(local_range, &epochs, master_log, self.compare_len);
                 // The store belongs to this master's broker set. Persist that, so that no other set uses it.

@@ -139,6 +139,37 @@ async fn a_new_slave_begins_anew_if_its_master_has_deleted_the_file_that_it_had_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_without_epochs_keeps_its_log_and_says_why_if_its_master_has_deleted_their_common_part()
+ {
+    let (_server, name_server) = NameServer::default().start();
+    let fill_first_file = async |master: &Harness, letter: &str| {
+        for _ in 0..8 {
+            master.send("T", &[], &letter.repeat(9_000)).await;
+        }
+        master.broker.settle().await;
+    };
+    let old = Harness::start(&[FILES]).await;
+    old.send("T", &[], "both have it").await;
+    let master = Harness::start_in(old.copy_of_store(), &[FILES, &name_server]).await;
+    fill_first_file(&old, "x").await;
+    fill_first_file(&master, "y").await;
+    master
+        .broker
+        .store
+        .log()
+        .delete_oldest_file()
+        .unwrap()
+        .unwrap();
+
+    let old_end = end(&old);
+    let slave = old.restart_as(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    trouble(&slave, &["65536", "lost its file `epochs`", "an empty one"]).await;
+    assert!(end(&slave) >= old_end && !slave.broker.start_again.is_cancelled());
+    slave.stop().await;
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_cut() {
     let (first, other) = (NameServer::default(), NameServer::default());
     let (_server, name_server) = first.start();
