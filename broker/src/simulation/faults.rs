@@ -321,6 +321,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away. Do that here.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
+        host.has_lost_epochs = true;
     }
     let file = path.strip_prefix(host.root()).unwrap().display();
     set.log_event(format!(
@@ -494,4 +495,24 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     let best = set.hosts.iter().max_by_key(last_epoch_and_end).unwrap().id;
     set.log_event(format!("an operator elects {best}"));
     set.network.get().force_election(best as i64);
+}
+
+/// A slave whose file `epochs` was removed cannot prove that its log is of this set, once the master has deleted all
+/// that they had in common. It keeps its log, and asks for an empty store. An operator follows that advice.
+pub(super) fn replace_slaves_that_lost_their_epochs(set: &mut SimulatedSet) {
+    for id in 0..set.hosts.len() {
+        let host = &mut set.hosts[id];
+        let asks_for_empty_store = host.is_up()
+            && host.has_lost_epochs
+            && host
+                .broker()
+                .master
+                .trouble()
+                .is_some_and(|problem| problem.contains("lost its file `epochs`"));
+        if asks_for_empty_store {
+            host.replace_with_empty_machine();
+            host.start();
+            set.log_event(format!("an operator has given {id} an empty store"));
+        }
+    }
 }

@@ -14,6 +14,7 @@
 //! | `audit`, `tables`, `low_watermarks`, `archive` | checks of broker internals, in addition to the model's |
 //! | `ageing` | the last phase of a run: expiry, wrong clocks, and losses in the archive |
 //! | `rollback` | a separate test with disks that are restored from snapshots |
+//! | `outdated_slaves` | scripted tests of slaves that are behind their master |
 //! | `sickness` | a separate test with slow or hung disks and one-way links |
 //! | `cluster` | a separate test of two broker sets with shared metadata |
 //! | `lone_store` | a separate test of corruption in a store without replicas |
@@ -36,6 +37,7 @@ mod lone_store;
 mod low_watermarks;
 mod model;
 mod network;
+mod outdated_slaves;
 mod rollback;
 mod scenario;
 mod set;
@@ -195,10 +197,23 @@ fn seeds_with_rare_crossings_pass() {
     let cluster_seeds =
         [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as SimulationTest));
     let store_seeds = [134, 270, 1203].map(|seed| (seed, lone_store::run as SimulationTest));
-    let corruption_seeds = [192, 752, 761, 867, 985, 1092, 1093, 1642, 1818]
-        .map(|seed| (seed, World::run_with_corruption as SimulationTest));
+    let corruption_seeds = [
+        192,
+        752,
+        761,
+        867,
+        985,
+        1092,
+        1093,
+        1642,
+        1818,
+        1_798_977_934_974,
+        1_798_977_935_351,
+    ]
+    .map(|seed| (seed, World::run_with_corruption as SimulationTest));
     let gray_failure_seeds = [212, 1538, 1974].map(|seed| (seed, sickness::run as SimulationTest));
-    let rollback_seeds = [612, 868, 1052, 1638].map(|seed| (seed, rollback::run as SimulationTest));
+    let rollback_seeds = [612, 868, 1052, 1638, 1_798_977_934_957]
+        .map(|seed| (seed, rollback::run as SimulationTest));
     for (seed, test) in [
         &broker_seeds[..],
         &cluster_seeds,

@@ -153,6 +153,20 @@ impl Scenario {
         (0..topologies.len()).map(choose).collect()
     }
 
+    /// Chooses a set for a scripted test: three brokers with elections and synchronous flush.
+    pub(super) fn three_nodes(rng: &mut Rng) -> Self {
+        Self {
+            topology: Topology::Elected,
+            uses_sync_flush: true,
+            // A bit mask: every start of a broker has `quickFailover` on.
+            quick_failover_bits: u16::MAX,
+            access: Access::Open,
+            uses_archive: false,
+            has_catalog: false,
+            ..Self::choose_all(rng)[0]
+        }
+    }
+
     /// Chooses two sets that can share a catalog.
     pub(super) fn choose_cluster(rng: &mut Rng) -> Vec<Self> {
         let access = if rng.u8(..3) == 0 {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::FutureExt;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 
 use crate::base::time::{SIMULATED, boot_time};
 
@@ -228,10 +229,15 @@ impl World {
         let task = self
             .runtime
             .block_on(async { Some(tokio::spawn(work(client.await?))) })?;
+        self.tick_until_finished(task)?
+    }
+
+    /// Ticks until a task of an actor ends. Returns `None` if the task has panicked.
+    pub(super) fn tick_until_finished<T>(&mut self, task: JoinHandle<T>) -> Option<T> {
         while !task.is_finished() {
             self.tick();
         }
-        task.now_or_never()?.ok()?
+        task.now_or_never()?.ok()
     }
 
     /// Advances the simulation by one tick: runs the actors, the name servers' elections, and then the brokers.
@@ -257,6 +263,7 @@ impl World {
         let deadline_ms = now_ms() + MAX_QUIET_MS;
         loop {
             let missing = if self.sets[set].master().is_some() {
+                faults::replace_slaves_that_lost_their_epochs(&mut self.sets[set]);
                 attempt(self)
             } else {
                 faults::elect_if_none_is_in_sync(&mut self.sets[set]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::ha::MachineFault;
 
-use super::super::scenario::{Access, Scenario, Topology};
+use super::super::scenario::Scenario;
 use super::super::set::SimulatedSet;
 use super::super::world::{BUSY_TICK, QUIET_TICK, World};
 use super::super::{actors, faults, log_event, now_ms, run};
@@ -21,16 +21,7 @@ struct Episode(World);
 
 impl Episode {
     fn new(mut world: World) -> Self {
-        let scenario = Scenario {
-            topology: Topology::Elected,
-            uses_sync_flush: true,
-            // A bit mask: every start of a broker has `quickFailover` on.
-            quick_failover_bits: u16::MAX,
-            access: Access::Open,
-            uses_archive: false,
-            has_catalog: false,
-            ..Scenario::choose_all(&mut world.rng)[0]
-        };
+        let scenario = Scenario::three_nodes(&mut world.rng);
         log_event(format_args!("{scenario:?}"));
         world.add_set(scenario);
         world.finish_set_up(0);
