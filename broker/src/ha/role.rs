@@ -31,6 +31,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minimq_protocol::internal::epoch::generation;
 use minimq_store::Beginning;
 
 use super::master::MasterAddresses;
@@ -161,6 +162,8 @@ pub(super) struct RoleMachine {
     declines_election_until: Duration,
     /// Whether the log has everything that this broker has acknowledged. A power cut makes this false.
     is_intact: bool,
+    /// Whether this broker has declined an election since its start, because its log is not intact.
+    has_declined_for_loss: bool,
 }
 
 impl RoleMachine {
@@ -180,6 +183,7 @@ impl RoleMachine {
             lease_ends: None,
             declines_election_until: Duration::ZERO,
             is_intact: true,
+            has_declined_for_loss: false,
         }
     }
 
@@ -389,10 +393,13 @@ impl RoleMachine {
     /// of the loss, they would elect it only as a last resort, as the sole member of the in-sync set. So a larger
     /// in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // The first state received after a start may have been committed before the power cut, whatever its in-sync
-        // set. Epoch 1 is exempt, since nothing was acknowledged before it.
-        let is_first_since_start = self.committed.epoch == 0 && committed.epoch > 1;
-        !self.is_intact && (is_first_since_start || committed.in_sync.len() > 1)
+        // The first election after a start may have been decided before the loss, whatever its in-sync set, even if it
+        // was committed later. Epoch 1 is exempt, since nothing was acknowledged before it. So is a generation that has
+        // begun since the start, since an operator has then accepted a loss.
+        let known_epoch = self.committed.epoch;
+        let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
+        let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;
+        !self.is_intact && (may_predate_loss || committed.in_sync.len() > 1)
     }
 
     /// Adopts a newer state from the name servers. If it elects this broker, prepares to lead; otherwise steps down if
@@ -404,6 +411,7 @@ impl RoleMachine {
             && self.is_elected_on_stale_heartbeat(&committed)
         {
             // Decline by reporting no epoch. The name servers then elect again, knowing of the data loss.
+            self.has_declined_for_loss = true;
             self.term = 0;
             self.newest_epoch = self.newest_epoch.max(committed.epoch);
             self.committed = committed;
@@ -546,6 +554,8 @@ impl RoleMachine {
 
 #[cfg(test)]
 mod tests {
+    use minimq_protocol::internal::epoch::next_generation;
+
     use crate::base::LEASE;
     use crate::config::BrokerRole;
 
@@ -579,16 +589,42 @@ mod tests {
         }
     }
 
+    /// The election of broker 0 as the only member in sync.
+    fn alone(epoch: i64) -> Event {
+        Event::Committed(CommittedSetState {
+            epoch,
+            version: epoch,
+            master: Some((0, places())),
+            in_sync: [0].into(),
+        })
+    }
+
+    /// Broker 0, which has started without its last messages, and follows broker 1 in epoch 2.
+    fn follower_after_loss() -> RoleMachine {
+        let mut machine = RoleMachine::with_elections(0, 2, LEASE, NOW);
+        machine.set_intact(false);
+        machine.step(committed(2, 2, 1), NOW).unwrap();
+        machine
+    }
+
+    #[test]
+    fn a_broker_declines_an_election_that_may_have_been_under_way_during_its_restart() {
+        let mut machine = follower_after_loss();
+        machine.step(alone(3), NOW).unwrap();
+        assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
+        machine.step(alone(4), NOW).unwrap();
+        assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
+    }
+
+    #[test]
+    fn a_broker_that_has_lost_messages_accepts_a_forced_election() {
+        let mut machine = follower_after_loss();
+        machine.step(alone(next_generation(2)), NOW).unwrap();
+        assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
+    }
+
     #[test]
     fn a_broker_declines_an_election_that_may_be_from_before_its_power_cut() {
-        let alone = |epoch| {
-            Event::Committed(CommittedSetState {
-                epoch,
-                version: epoch,
-                master: Some((0, places())),
-                in_sync: [0].into(),
-            })
-        };
         let mut machine = RoleMachine::with_elections(0, 1, LEASE, NOW);
         machine.set_intact(false);
         for declined in [alone(2), alone(2), committed(3, 3, 0)] {
