@@ -78,8 +78,8 @@ pub(super) enum LogMismatch {
     /// The logs differ at the master's first offset, and no common epoch shows whether they were equal before it.
     #[error(
         "its log begins at offset {0}, differs from this slave's from there on, and shares no epoch with it. Either this slave has \
-         lost its file `epochs`, or one of both has the store of another broker set. Check storePathRootDir of both. If the master's \
-         is right, keep this store if you need its messages, and start the slave with an empty one"
+         lost its file `epochs` or `checkpoint`, or one of both has the store of another broker set. Check storePathRootDir of both. \
+         If the master's is right, keep this store if you need its messages, and start the slave with an empty one"
     )]
     DiffersFromStart(i64),
     #[error("its log begins at {first}, after the end of this slave's log, {end}")]

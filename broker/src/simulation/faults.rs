@@ -10,6 +10,8 @@ use fastrand::Rng;
 use minimq_archive::Condition;
 use minimq_store::io::Disk;
 
+use crate::ha::epochs_of;
+
 use super::corruption::{CORRUPTION_LIST_FILES, CorruptionKind, RecordAtRisk};
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
@@ -321,8 +323,9 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away. Do that here.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
-        host.has_lost_epochs = true;
     }
+    // A store without a valid checkpoint looks as if RocketMQ had used it, so its start drops the epochs too.
+    host.may_have_lost_epochs |= path.ends_with("epochs") || path.ends_with("checkpoint");
     let file = path.strip_prefix(host.root()).unwrap().display();
     set.log_event(format!(
         "{host_index} is killed, and {file} suffers {corruption:?} at {at:?}"
@@ -497,18 +500,20 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     set.network.get().force_election(best as i64);
 }
 
-/// A slave whose file `epochs` was removed cannot prove that its log is of this set, once the master has deleted all
-/// that they had in common. It keeps its log, and asks for an empty store. An operator follows that advice.
+/// A slave that has lost its epochs cannot prove that its log is of this set if the master has deleted all that they had
+/// in common, or if the logs differ by more than one file. It keeps its log, and asks for an empty store. An operator
+/// follows that advice.
 pub(super) fn replace_slaves_that_lost_their_epochs(set: &mut SimulatedSet) {
     for id in 0..set.hosts.len() {
         let host = &mut set.hosts[id];
         let asks_for_empty_store = host.is_up()
-            && host.has_lost_epochs
+            && host.may_have_lost_epochs
+            && epochs_of(&host.broker().store).is_empty()
             && host
                 .broker()
                 .master
                 .trouble()
-                .is_some_and(|problem| problem.contains("lost its file `epochs`"));
+                .is_some_and(|problem| problem.contains("the store of another broker set"));
         if asks_for_empty_store {
             host.replace_with_empty_machine();
             host.start();

@@ -83,8 +83,8 @@ pub(super) struct Host {
     pub(super) disk_snapshot: Option<SimulatedDisk>,
     /// Whether a fault currently limits the disk's capacity.
     pub(super) has_small_disk: bool,
-    /// Whether a fault has removed the file `epochs` from this disk.
-    pub(super) has_lost_epochs: bool,
+    /// Whether a fault has hit the file `epochs` or `checkpoint` of this disk.
+    pub(super) may_have_lost_epochs: bool,
     pub(super) syncs: SyncLatency,
     /// Acknowledged records that an injected file corruption may have hit, and that were not yet verified to be intact.
     pub(super) records_at_risk: Vec<RecordAtRisk>,
@@ -132,7 +132,7 @@ impl Host {
             archive,
             disk_snapshot: None,
             has_small_disk: false,
-            has_lost_epochs: false,
+            may_have_lost_epochs: false,
             syncs: SyncLatency::default(),
             records_at_risk: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
@@ -479,7 +479,7 @@ impl Host {
         self.end_process();
         self.disk = internal::disk_without_threads();
         self.disk_snapshot = None;
-        self.has_lost_epochs = false;
+        self.may_have_lost_epochs = false;
         self.folder = minimq_testkit::folder_in_memory();
     }
 }

@@ -192,6 +192,7 @@ fn seeds_with_rare_crossings_pass() {
         8786,
         8930,
         1_798_708_111_152,
+        1_798_992_400_431,
     ]
     .map(|seed| (seed, World::run as SimulationTest));
     let cluster_seeds =
@@ -209,10 +210,12 @@ fn seeds_with_rare_crossings_pass() {
         1818,
         1_798_977_934_974,
         1_798_977_935_351,
+        1_798_992_400_078,
+        1_798_992_400_769,
     ]
     .map(|seed| (seed, World::run_with_corruption as SimulationTest));
     let gray_failure_seeds = [212, 1538, 1974].map(|seed| (seed, sickness::run as SimulationTest));
-    let rollback_seeds = [612, 868, 1052, 1638, 1_798_977_934_957]
+    let rollback_seeds = [612, 868, 1052, 1638, 1_798_977_934_957, 1_798_992_401_536]
         .map(|seed| (seed, rollback::run as SimulationTest));
     for (seed, test) in [
         &broker_seeds[..],

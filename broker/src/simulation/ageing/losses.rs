@@ -73,8 +73,10 @@ impl Ageing<'_> {
     /// Corrupts the journal record that lists `segment`, and runs the journal repair. Returns false if no such record
     /// is found in the log.
     fn corrupt_journal_record(&mut self, segment: &Segment) -> bool {
+        // The audit would take a record that is corrupted before it has read it for a gap in the journal's queue.
+        let audited_end = self.broker_set().audit.position() as u64;
         let host = &mut self.broker_set().hosts[0];
-        let Some(at) = find_listing_record(host, segment) else {
+        let Some(at) = find_listing_record(host, segment).filter(|at| *at < audited_end) else {
             return false;
         };
         // Flush first: recovery may mistake corruption in unflushed data for the end of the log.
