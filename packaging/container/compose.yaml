@@ -5,7 +5,7 @@
 name: minimq
 
 x-role: &role
-  image: minimq:0.1.6
+  image: minimq:0.1.7
   pull_policy: never
   read_only: true
   volumes: [data:/data]

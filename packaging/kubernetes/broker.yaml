@@ -45,7 +45,7 @@ spec:
             matchLabels: { app: minimq-broker }
       containers:
         - name: broker
-          image: minimq:0.1.6
+          image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           command: [mqbroker]
           env:
@@ -86,7 +86,7 @@ spec:
             - { name: data, mountPath: /data }
         # It has no readiness probe, since the broker serves without it.
         - name: filtersrv
-          image: minimq:0.1.6
+          image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           command: [mqfiltersrv, --broker, "127.0.0.1:10911"]
           env:

@@ -45,7 +45,7 @@ spec:
             matchLabels: { app: minimq-namesrv }
       containers:
         - name: namesrv
-          image: minimq:0.1.6
+          image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           command: [mqnamesrv]
           env:

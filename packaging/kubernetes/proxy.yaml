@@ -35,7 +35,7 @@ spec:
             matchLabels: { app: minimq-proxy }
       containers:
         - name: proxy
-          image: minimq:0.1.6
+          image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           command: [mqproxy]
           env:

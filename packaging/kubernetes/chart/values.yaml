@@ -1,6 +1,6 @@
 # The release NAME needs the secrets NAME-key and NAME-backup. See docs/reference/kubernetes.md.
 
-image: minimq:0.1.6
+image: minimq:0.1.7
 # Names of secrets for a private registry.
 imagePullSecrets: []
 

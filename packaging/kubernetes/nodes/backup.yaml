@@ -32,7 +32,7 @@ spec:
           restartPolicy: Never
           containers:
             - name: backup
-              image: minimq:0.1.6
+              image: minimq:0.1.7
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false

@@ -66,7 +66,7 @@ spec:
                 matchLabels: { app: minimq }
       containers:
         - name: node
-          image: minimq:0.1.6
+          image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
