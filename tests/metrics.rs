@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use minimq::{Cluster, ClusterBuilder, Role};
 use minimq_client::{Client, Filter, Message, Outcome, StartFrom, TransactionState};
 use minimq_protocol::body::SubscriptionGroupConfig;
+use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Keys, LocalBroker, name_server, ports};
+use minimq_testkit::{Keys, ports};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -15,8 +15,9 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{PopMessageRequest, PullMessageRequest};
 use minimq_protocol::message::split_records;
 use minimq_protocol::{Command as Request, sys_flag};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Keys, LocalBroker};
 use serde_json::Value;
 use tempfile::TempDir;
 

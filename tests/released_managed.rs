@@ -17,7 +17,8 @@ use minimq_protocol::message::split_records;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_protocol::{Command, MessageView, sys_flag};
 use minimq_remoting::{Credentials, RequestSigner};
-use minimq_testkit::{Keys, LocalBroker};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 
 use crate::broker_process::Wire;
 use crate::released::{each_recording, has_archive_notes, read_notes};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Parser;
-use minimq_testkit::{Keys, LocalBroker};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 
 use crate::echo::AppendEcho;
 use crate::measure::Report;
@@ -184,7 +185,7 @@ fn the_yardstick_takes_the_same_loads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_crate_consumes_all_that_was_sent() {
     let folder = tempfile::tempdir().unwrap();
-    let name_server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let name_server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
     let keys =
         Keys::broker(&folder.path().join("store")).set("namesrvAddr", name_server.local_addr());
     let mut broker = LocalBroker::start(keys).await;
@@ -211,7 +212,7 @@ async fn the_client_crate_consumes_all_that_was_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_load_of_a_proxy_receives_what_it_has_sent() {
     let folder = tempfile::tempdir().unwrap();
-    let name_server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let name_server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
     let named = |keys: Keys| keys.set("namesrvAddr", name_server.local_addr());
     let mut broker = LocalBroker::start(
         named(Keys::broker(&folder.path().join("store"))).set("brokerName", "broker-a"),

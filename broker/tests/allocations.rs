@@ -10,7 +10,8 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::{Command, SerializeType};
-use minimq_testkit::{Keys, LocalBroker};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 use tokio::sync::oneshot;
 
 /// Sends as a Java producer makes them: with properties, whose separators JSON escapes.

@@ -3,5 +3,4 @@
 mod allocations;
 mod layers;
 mod requests;
-mod sql_differential;
 mod sql_golden;

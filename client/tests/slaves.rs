@@ -1,7 +1,7 @@
 //! Consumers that read from slaves.
 
 use minimq_client::{Client, Filter, Message};
-use minimq_testkit::LocalBroker;
+use minimq_test_servers::LocalBroker;
 
 use crate::support::applications::{counting, producer};
 use crate::support::{Cluster, Seen, WAIT};

@@ -16,6 +16,7 @@ mod non_exhaustive;
 mod registration_bodies;
 mod round_trip;
 mod rules_golden;
+mod sql_differential;
 mod support;
 mod usual_send;
 mod where_expressions;

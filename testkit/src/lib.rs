@@ -3,8 +3,7 @@
 //! | for | use |
 //! |---|---|
 //! | a server's settings: loopback, a free port, a folder | [`Keys`] |
-//! | a server in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
-//! | several such servers | [`LocalCluster`] |
+//! | servers in the test's process, whose state the test reads | the crate `minimq_test_servers` |
 //! | finding lost and reordered messages | [`Ledger`] |
 //! | a server as a child process, which can be killed | [`Program`] |
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
@@ -24,8 +23,6 @@ mod folder;
 mod keys;
 pub mod layers;
 mod ledger;
-mod local;
-mod local_cluster;
 mod mount;
 pub mod ports;
 mod program;
@@ -36,8 +33,6 @@ pub mod wait;
 pub use folder::folder_in_memory;
 pub use keys::{Keys, ON_A_FULL_DISK};
 pub use ledger::Ledger;
-pub use local::{LocalBroker, name_server, name_server_with_heartbeat_timeout};
-pub use local_cluster::LocalCluster;
 pub use mount::Mount;
 pub use program::Program;
 pub use random::Random;

@@ -8,7 +8,8 @@ use minimq_client::{Client, Message, Producer};
 use minimq_protocol::Command;
 use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
-use minimq_testkit::{LocalCluster, ports};
+use minimq_test_servers::LocalCluster;
+use minimq_testkit::ports;
 
 use super::{EVEN_LENGTH, ok, run};
 use crate::mqadmin::support::WAIT;

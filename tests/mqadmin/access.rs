@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use minimq_testkit::{Keys, LocalBroker, name_server, ports};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::{Keys, ports};
 use serde_json::json;
 
 use super::support::{Lab, WAIT, bare, finish, runtime, tool};

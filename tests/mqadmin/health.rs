@@ -6,7 +6,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::PullMessageRequest;
 use minimq_remoting::{Client, ClientConfig};
-use minimq_testkit::{Keys, LocalBroker, Mount, name_server, ports, skip};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::{Keys, Mount, ports, skip};
 use serde_json::Value;
 
 use super::access::guarded;

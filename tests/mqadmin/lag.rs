@@ -6,7 +6,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_remoting::{Client, ClientConfig};
-use minimq_testkit::{LocalBroker, LocalCluster};
+use minimq_test_servers::{LocalBroker, LocalCluster};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 

@@ -9,8 +9,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_remoting::{Client, ClientConfig};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::Keys;
 use minimq_testkit::ports;
-use minimq_testkit::{Keys, LocalBroker, name_server};
 use serde_json::Value;
 
 use super::shapes::{Seen, Shapes};

@@ -4,7 +4,8 @@ use minimq_client::Client;
 use minimq_common::clock::Clock;
 use minimq_proxy::wire::*;
 use minimq_proxy::{Proxy, Running};
-use minimq_testkit::{Keys, LocalBroker, name_server};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::Keys;
 use prost::Message as _;
 
 use super::receiving::{attempt, waiting};

@@ -5,7 +5,8 @@ use std::time::Duration;
 use minimq_proxy::code::*;
 use minimq_proxy::internal::{self, Timings};
 use minimq_proxy::wire::*;
-use minimq_testkit::{Keys, LocalBroker};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 
 use super::sdk::*;
 use super::{WAIT, cluster, start};

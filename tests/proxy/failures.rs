@@ -9,7 +9,8 @@ use minimq_proxy::Proxy;
 use minimq_proxy::code::*;
 use minimq_proxy::internal::Timings;
 use minimq_store::io::SimulatedDisk;
-use minimq_testkit::{Keys, LocalBroker, name_server};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::Keys;
 
 use super::sdk::*;
 use super::timeouts::proxy_with_silent_name_server;

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use minimq_client::{Client, Message, SendStatus};
 use minimq_namesrv::Running;
 use minimq_protocol::refusal::FORWARDED;
+use minimq_test_servers::{name_server, name_server_with_heartbeat_timeout};
+use minimq_testkit::Keys;
 use minimq_testkit::Program;
 use minimq_testkit::ports;
-use minimq_testkit::{Keys, name_server, name_server_with_heartbeat_timeout};
 use rustix::process::Signal;
 
 use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};

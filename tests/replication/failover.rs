@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use minimq_client::{Client, Message, Producer, TransactionState};
 use minimq_protocol::code::request;
+use minimq_test_servers::name_server;
+use minimq_testkit::Keys;
 use minimq_testkit::Program;
-use minimq_testkit::{Keys, name_server};
 
 use super::load::{Heard, Load, QUEUES, check};
 use super::{WAIT, log};

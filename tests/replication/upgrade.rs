@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use minimq_client::Client;
 use minimq_protocol::message::split_records;
-use minimq_testkit::{Keys, Program, name_server};
+use minimq_test_servers::name_server;
+use minimq_testkit::{Keys, Program};
 
 use super::WAIT;
 use super::elections::{in_sync, master_of, name_servers};

@@ -7,8 +7,9 @@ use minimq_protocol::Command;
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::request;
 use minimq_protocol::header::TROUBLE;
+use minimq_test_servers::name_server;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, name_server, ports};
+use minimq_testkit::{Keys, ports};
 
 use super::copies::SLAVE;
 use super::support::{Harness, TIMEOUT};

@@ -24,8 +24,9 @@ use minimq_protocol::internal::catalog::sets::{
 };
 use minimq_remoting::internal::{CatalogClient, FixedNameServers};
 use minimq_remoting::{Answers, Client, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_test_servers::name_server;
+use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, name_server};
 
 use super::journal::{commit, delete_topic, done, set_group};
 use super::limits::create;

@@ -56,7 +56,7 @@ async fn master_and_slave_copy_a_record_with_a_damaged_topic_from_each_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_asks_its_other_slave_if_the_first_has_a_damaged_topic_too() {
     let folder = tempfile::tempdir().unwrap();
-    let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
     let name_server = format!("namesrvAddr={}", server.local_addr());
     let master = Harness::start(&[FILES, &name_server]).await;
     let mut slaves = Vec::new();
@@ -108,7 +108,7 @@ enum Byte {
 
 async fn copy_a_damaged_record(damaged: Byte) {
     let folder = tempfile::tempdir().unwrap();
-    let server = minimq_testkit::name_server(&Keys::name_server(folder.path()));
+    let server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
     let name_server = format!("namesrvAddr={}", server.local_addr());
     let master = Harness::start(&[FILES, &name_server]).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;

@@ -11,7 +11,7 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
 use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_store::{PhysicalOffset, common_point};
-use minimq_testkit::LocalCluster;
+use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
 use super::addresses::{configure, trouble};

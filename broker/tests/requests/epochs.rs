@@ -7,7 +7,7 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_store::Beginning;
 use minimq_store::internal::log_losses;
 use minimq_store::io::SimulatedDisk;
-use minimq_testkit::LocalCluster;
+use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::{Within, until_async};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

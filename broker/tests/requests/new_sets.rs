@@ -4,7 +4,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
-use minimq_testkit::LocalCluster;
+use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
 use super::journal::{commit, delete_topic, done, query_offset};

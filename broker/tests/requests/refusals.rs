@@ -11,8 +11,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::MoveQueueOffsetRequest;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::io::{Operation, SimulatedDisk};
+use minimq_test_servers::LocalBroker;
+use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, LocalBroker};
 use serde_json::json;
 
 use super::copies::{FILES, NameServer, SLAVE, has_all};

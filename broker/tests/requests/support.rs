@@ -19,8 +19,9 @@ use minimq_protocol::properties::PropertiesBuf;
 use minimq_protocol::{Command, acl_signature};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
 use minimq_store::io::SimulatedDisk;
+use minimq_test_servers::LocalBroker;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, LocalBroker, ports};
+use minimq_testkit::{Keys, ports};
 
 use wire::Wire;
 

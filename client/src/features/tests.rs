@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use minimq_protocol::body::{MessageQueue, TopicConfig};
+use minimq_test_servers::{LocalBroker, name_server};
+use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
-use minimq_testkit::{Keys, LocalBroker, name_server};
 
 use super::*;
 use crate::{Client, ClientBuilder, ClientTls, Filter, Message, StartFrom};

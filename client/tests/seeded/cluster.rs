@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use minimq_client::{Admin, Client, ClientBuilder, Delivery, MessageQueue};
 use minimq_protocol::body::TopicConfig;
-use minimq_testkit::LocalCluster;
+use minimq_test_servers::LocalCluster;
 
 use crate::support::WAIT;
 use crate::support::proxy::{Fault, Proxy};

@@ -17,8 +17,9 @@ use minimq_client::{Client, ClientBuilder};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_filtersrv::{FilterServer, FiltersrvConfig};
+use minimq_test_servers::{LocalBroker, LocalCluster};
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Keys, LocalBroker, LocalCluster, ports};
+use minimq_testkit::{Keys, ports};
 use parking_lot::Mutex;
 
 pub struct Cluster {

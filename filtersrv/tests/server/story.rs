@@ -13,7 +13,8 @@ use minimq_protocol::header::{
     RegisterFilterServerRequest,
 };
 use minimq_protocol::sys_flag::pull as pull_flag;
-use minimq_testkit::{Keys, name_server};
+use minimq_test_servers::name_server;
+use minimq_testkit::Keys;
 use parking_lot::Mutex;
 
 use crate::support::*;

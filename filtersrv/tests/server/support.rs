@@ -24,8 +24,9 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{
     Answers, Client, ClientConfig, Connection, Server, ServerConfig, ServerHandle, Service,
 };
+use minimq_test_servers::LocalBroker;
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Keys, LocalBroker, ports};
+use minimq_testkit::{Keys, ports};
 
 pub(crate) use crate::shared::*;
 

@@ -193,7 +193,7 @@ async fn the_certificate_of_the_gateway_does_not_stand_in_for_that_of_a_client()
             "tls.server.authClient=true",
         ])
     };
-    let name_server = minimq_testkit::name_server(
+    let name_server = minimq_test_servers::name_server(
         &verifying(Keys::name_server(folder.path())).set("tls.server.mode", "enforcing"),
     );
     let keys = Keys::proxy()
@@ -228,7 +228,7 @@ async fn the_certificate_of_the_gateway_does_not_stand_in_for_that_of_a_client()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_without_access_control_stay_closed_beside_a_broker_that_has_it() {
-    let mut local = minimq_testkit::LocalCluster::start(1);
+    let mut local = minimq_test_servers::LocalCluster::start(1);
     let name_server = local.name_servers().remove(0);
     let file = local.folder().join("plain_acl.yml");
     std::fs::write(&file, "globalWhiteRemoteAddresses: [127.0.0.1]\n").unwrap();

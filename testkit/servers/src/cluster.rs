@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_namesrv::Running;
+use minimq_testkit::{Keys, ports};
 
-use crate::keys::Keys;
 use crate::local::{LocalBroker, name_server};
-use crate::ports;
 
 /// An in-process test cluster. All its files are in one temporary folder.
 pub struct LocalCluster {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_broker::filter::sql::{MAX_DEPTH, Selector, SelectorError};
+use minimq_protocol::internal::sql::{MAX_DEPTH, Selector, SelectorError};
 use proptest::prelude::*;
 
 /// A value in the obvious evaluator.

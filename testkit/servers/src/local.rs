@@ -1,5 +1,4 @@
-//! Runs a name server or a broker inside the test's process, where the test can inspect its state. `Keys` holds a
-//! server's configuration as key-value pairs.
+//! Runs a name server or a broker inside the test's process, where the test can inspect its state.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,8 +10,7 @@ use minimq_broker::{Broker, BrokerConfig, Environment};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_namesrv::{NameServer, NamesrvConfig};
-
-use crate::{Keys, wait};
+use minimq_testkit::{Keys, wait};
 
 /// Starts a name server. Must be called inside a tokio runtime.
 pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
