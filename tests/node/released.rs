@@ -1,14 +1,72 @@
-//! The folders and the key of a release's three nodes open whole: `tests/released/README.md`.
+//! A release's folders of three nodes and of plain `minimq` open whole: `tests/released/README.md`.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use super::*;
-use crate::released::each_recording;
+use crate::released::{each_recording, read_notes};
 
 const RECORDING: &str = "-nodes.tar.gz";
 
 fn messages(numbers: RangeInclusive<u32>) -> Vec<String> {
     Vec::from_iter(numbers.map(|number| format!("message {number}")))
+}
+
+/// `maxGroups` and `maxTopics` in the output of `getBrokerConfig`. The catalog has both, and the first broker overrides the second.
+fn altered_keys(config: &str) -> [&str; 2] {
+    ["maxGroups", "maxTopics"].map(|key| value_of(config, key))
+}
+
+fn value_of<'c>(config: &'c str, key: &str) -> &'c str {
+    let mut pairs = config.lines().filter_map(|line| line.split_once('='));
+    pairs.find(|(name, _)| name.trim() == key).unwrap().1.trim()
+}
+
+fn has_altered_keys(folder: &Path) -> bool {
+    folder.join("notes.json").exists() && read_notes(folder)["hasAlteredKeys"] == true
+}
+
+#[test]
+fn a_plain_folder_of_a_release_opens_with_its_messages_keys_and_dropped_topic() {
+    each_recording("-plain.tar.gz", async |folder| {
+        let mut machines = Machines::new(1);
+        std::fs::rename(folder.join("data"), machines.path("data")).unwrap();
+        let port = machines.ports[0];
+        let mut command = machines.minimq(&format!("--data data --port {port}"));
+        command.env("MINIMQ_FILERESERVEDTIME", "1");
+        machines.running.insert(0, Program::spawn(command));
+        machines.node(0).wait_for_line(READY);
+        let output = |line: &str| {
+            let run = machines.run_bare(line);
+            assert_eq!(run.status, 0, "{line}: {run:?}");
+            run.out
+        };
+
+        let config = output(&format!("getBrokerConfig -b {}", machines.broker(0)));
+        assert_eq!(altered_keys(&config), ["777", "999"]);
+        assert_ne!(value_of(&config, "fileReservedTime"), "1", "it is ignored");
+        let health = machines.run_bare("cluster health").out;
+        assert!(
+            health.contains("readers") && !health.contains("billing"),
+            "{health}"
+        );
+        // The topic has several queues, so the bodies are put in the order of their numbers.
+        let bodies = |line: &str| {
+            let mut bodies = Vec::from_iter(output(line).lines().map(str::to_owned));
+            bodies.sort_by_key(|body| (body.len(), body.clone()));
+            bodies
+        };
+        assert_eq!(bodies("topic consume Kept --each body"), messages(1..=60));
+        assert_eq!(
+            bodies("topic consume Kept -g readers --max 20 --each body"),
+            messages(41..=60)
+        );
+        assert_eq!(
+            bodies("topic consume Old -g billing --max 1 --each body"),
+            ["unread"]
+        );
+        machines.node(0).stop();
+    });
 }
 
 #[test]
@@ -46,6 +104,13 @@ fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression(
         assert_eq!(filtered.out, "{\"total\":150}\n", "{filtered:?}");
         assert_eq!(as_shop("topic produce Invoices {}").status, 0);
         assert_eq!(as_shop("topic produce Kept forbidden").status, 3);
+        if has_altered_keys(folder) {
+            for (machine, expected) in [(0, ["777", "999"]), (2, ["777", "888"])] {
+                let broker = machines.broker(machine);
+                let config = machines.ok(&format!("getBrokerConfig -b {broker}"));
+                assert_eq!(altered_keys(&config), expected);
+            }
+        }
 
         WAIT.until("the scrub finishes its interrupted pass", || {
             !machines.path("data-0/broker-a/scrub").exists()

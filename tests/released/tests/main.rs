@@ -9,6 +9,7 @@ mod replicas;
 mod servers;
 mod service;
 mod tls;
+mod topics;
 
 /// This compiles with release 0.1.1.
 const _: fn(minimq_client::Delivery) -> bool =
