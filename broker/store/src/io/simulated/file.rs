@@ -1,5 +1,6 @@
 //! A file of a simulated disk, with its live and its durable image.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -18,6 +19,8 @@ const SECTOR: usize = 512;
 pub(super) struct SimulatedFile {
     live: Mutex<Arc<HeapBytes>>,
     durable: Mutex<Vec<u8>>,
+    /// The sectors that a write has given a block. Any other sector of zeros is a hole.
+    written: Mutex<BTreeSet<usize>>,
     /// The file's mapping, if any. Only the bytes below its *published* end are complete. Later ones still belong to
     /// the mapping's writer, so a sync does not make them durable.
     region: Mutex<Option<std::sync::Weak<Region>>>,
@@ -26,12 +29,14 @@ pub(super) struct SimulatedFile {
 }
 
 impl SimulatedFile {
+    /// Sectors of zeros become holes, as in a sparse copy of a file.
     pub(super) fn with_content(content: Vec<u8>, faults: Arc<Faults>) -> Self {
         let live = HeapBytes::zeroed(content.len());
         live.write(&content, 0);
         Self {
             live: Mutex::new(Arc::new(live)),
             durable: Mutex::new(content),
+            written: Mutex::default(),
             region: Mutex::new(None),
             modified: Mutex::new(SystemTime::now()),
             faults,
@@ -92,6 +97,7 @@ impl SimulatedFile {
             self.faults.allocate_space((len - live.len()) as u64)?;
         } else {
             self.faults.release_space((live.len() - len) as u64);
+            self.written.lock().split_off(&len.div_ceil(SECTOR));
         }
         let mut content = vec![0; live.len().min(len)];
         live.read(&mut content, 0);
@@ -124,6 +130,8 @@ impl OpenFile {
             self.file.resize(end)?;
         }
         self.file.live.lock().write(bytes, offset as usize);
+        let sectors = offset as usize / SECTOR..end.div_ceil(SECTOR);
+        self.file.written.lock().extend(sectors);
         *self.file.modified.lock() = SystemTime::now();
         Ok(())
     }
@@ -165,20 +173,23 @@ impl DiskFile for OpenFile {
         self.read_at(buffer, offset)
     }
 
-    /// Sectors of zeros count as a hole, as in a sparse copy of a file.
+    /// As on Linux, the answer is known only if the file has no other hole.
     fn trailing_hole(&self) -> Option<u64> {
-        const ZEROS: [u8; SECTOR] = [0; SECTOR];
         let live = Arc::clone(&self.file.live.lock());
-        let end = self.file.readable_end().min(live.len());
-        let has_data = |start: &usize| {
-            let mut sector = ZEROS;
-            let len = SECTOR.min(end - start);
-            live.read(sector.get_mut(..len).unwrap_or_default(), *start);
-            sector != ZEROS
+        let readable_end = self.file.readable_end();
+        let written = self.file.written.lock();
+        let has_only_zeros = |start: usize| {
+            let mut sector = [0; SECTOR];
+            let len = SECTOR.min(readable_end.saturating_sub(start));
+            live.read(sector.get_mut(..len).unwrap_or_default(), start);
+            sector == [0; SECTOR]
         };
-        let last_with_data = (0..end).step_by(SECTOR).rfind(has_data);
-        let hole = last_with_data.map_or(0, |start| start + SECTOR);
-        (hole < live.len()).then_some(hole as u64)
+        let mut holes = (0..live.len().div_ceil(SECTOR))
+            .map(|number| !written.contains(&number) && has_only_zeros(number * SECTOR));
+        let first = holes.position(|is_hole| is_hole)?;
+        holes
+            .all(|is_hole| is_hole)
+            .then_some((first * SECTOR) as u64)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -3,6 +3,8 @@
 //! Each file has a live image, which programs read, and a durable one, which is left after a power cut. They differ in
 //! the 512-byte sectors written since the last sync. A cut keeps any subset of these sectors.
 //!
+//! A sector that was never written is a hole, and so is one that a cut leaves as zeros. Holes count as used space.
+//!
 //! Directory entries behave as on a journalling file system: files are created, renamed and removed in order, and a
 //! power cut keeps some prefix of the changes since the last [`Disk::sync_folder`]. The length of a file becomes
 //! durable with its data.
@@ -530,13 +532,38 @@ mod tests {
     }
 
     #[test]
-    fn sectors_of_zeros_at_the_end_of_a_file_are_a_hole() {
+    fn unwritten_sectors_at_the_end_of_a_file_are_a_hole() {
         let (_disk, file) = disk_with_synced_file(&[1; 600]);
         assert_eq!(file.trailing_hole(), None);
         file.set_len(2000).unwrap();
         assert_eq!(file.trailing_hole(), Some(1024));
         file.write_all_at(&[1], 1999).unwrap();
         assert_eq!(file.trailing_hole(), None);
+    }
+
+    #[test]
+    fn written_zeros_are_no_hole_until_the_file_is_shortened() {
+        let (_disk, file) = disk_with_synced_file(&[0; 1500]);
+        file.set_len(4000).unwrap();
+        assert_eq!(file.trailing_hole(), Some(1536));
+        file.set_len(100).unwrap();
+        file.set_len(4000).unwrap();
+        assert_eq!(file.trailing_hole(), Some(512));
+    }
+
+    #[test]
+    fn a_lost_sector_leaves_a_hole_that_hides_the_trailing_one() {
+        let (disk, file) = disk_with_synced_file(&[1; 512]);
+        file.set_len(4000).unwrap();
+        file.sync_data().unwrap();
+        file.write_all_at(&[2; 1024], 512).unwrap();
+        let trailing_hole_if_kept = |sectors: [bool; 2]| {
+            let mut answers = sectors.into_iter();
+            let left = disk.cut(|| answers.next().unwrap());
+            left.open(Path::new("/s/f")).unwrap().trailing_hole()
+        };
+        assert_eq!(trailing_hole_if_kept([true, false]), Some(1024));
+        assert_eq!(trailing_hole_if_kept([false, true]), None);
     }
 
     #[test]
