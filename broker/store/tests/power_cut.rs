@@ -4,8 +4,6 @@
 //!
 //! The power is cut between two events or during one: before any of its changes to the disk, while messages are being
 //! sent.
-//!
-//! `MINIMQ_POWER_CUTS` sets the number of histories (48 by default).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,6 +86,10 @@ struct Interruption {
 #[derive(Clone, Copy, Debug)]
 struct Kept(u64, u8);
 
+impl Kept {
+    const NOTHING: Self = Self(0, 0);
+}
+
 fn messages(most: usize) -> impl Strategy<Value = Messages> {
     let size = prop_oneof![4 => 0..200_usize, 2 => 200..3_000_usize, 1 => 3_000..12_000_usize];
     prop::collection::vec((0..TOPICS.len(), 0..QUEUES, size), 1..most)
@@ -138,10 +140,36 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Length of a queue file. It is either a few entries, so that a cut can lose some files of a queue and keep later
-/// ones, or some sectors, so that it can lose a part of a file or of an entry.
-fn queue_file() -> impl Strategy<Value = u64> {
-    prop_oneof![Just(60), Just(400), Just(2_000)]
+/// The settings of a store and its disk.
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    /// Whether appends write to the disk, as on file systems that need new blocks for each write.
+    copies: bool,
+    /// Length of a queue file. It is either a few entries, so that a cut can lose some files of a queue and keep later
+    /// ones, or some sectors, so that it can lose a part of a file or of an entry.
+    queue_file: u64,
+    ext: bool,
+    /// Whether a thread flushes the queues. Without it, a missing sync shows however slow the machine is.
+    flushes_queues: bool,
+}
+
+impl Setup {
+    const PLAIN: Self = Self {
+        copies: false,
+        queue_file: 400,
+        ext: false,
+        flushes_queues: false,
+    };
+}
+
+fn setup() -> impl Strategy<Value = Setup> {
+    let queue_file = prop_oneof![Just(60), Just(400), Just(2_000)];
+    (queue_file, any::<[bool; 3]>()).prop_map(|(queue_file, [copies, ext, flushes_queues])| Setup {
+        copies,
+        queue_file,
+        ext,
+        flushes_queues,
+    })
 }
 
 /// A message that was appended.
@@ -179,8 +207,7 @@ impl FilterBits for LongBits {
 
 struct World {
     config: StoreConfig,
-    /// Whether appends write to the disk, as on file systems that need new blocks for each write.
-    copies: bool,
+    setup: Setup,
     disk: SimulatedDisk,
     store: Option<Arc<Store>>,
     /// All messages that should be in the log, by offset.
@@ -247,13 +274,13 @@ fn append_some(store: &Store, number: u64, messages: &Messages, patience: Durati
 }
 
 impl World {
-    fn new(flush: FlushDiskType, copies: bool, queue_file: u64, ext: bool) -> Self {
+    fn new(flush: FlushDiskType, setup: Setup) -> Self {
         let config = StoreConfig {
             flush_disk_type: flush,
             flush_interval_commit_log_ms: 5,
-            flush_interval_consume_queue_ms: 5,
-            mapped_file_size_consume_queue: queue_file,
-            enable_consume_queue_ext: ext,
+            flush_interval_consume_queue_ms: if setup.flushes_queues { 5 } else { 3_600_000 },
+            mapped_file_size_consume_queue: setup.queue_file,
+            enable_consume_queue_ext: setup.ext,
             mapped_file_size_consume_queue_ext: 32_772,
             delete_commit_log_files_interval_ms: 0,
             delete_consume_queue_files_interval_ms: 0,
@@ -261,7 +288,7 @@ impl World {
         };
         let mut world = Self {
             config,
-            copies,
+            setup,
             disk: SimulatedDisk::new(),
             store: None,
             stored: BTreeMap::new(),
@@ -271,7 +298,7 @@ impl World {
             cutting: None,
             number: 0,
         };
-        if copies {
+        if setup.copies {
             world.disk.map_copies();
         }
         world.open();
@@ -392,7 +419,7 @@ impl World {
         let next: BTreeMap<_, _> = queues.map(|queue| (queue, next(&queue))).collect();
         let sent = Arc::new(Mutex::new(Vec::new()));
         // If appends write to the disk, an append cannot be interrupted by another append on the same thread.
-        let alone = self.copies && matches!(work, Work::Append(_));
+        let alone = self.setup.copies && matches!(work, Work::Append(_));
         if let Some(store) = self.store.as_ref().filter(|_| !alone) {
             let (store, sent, number) = (Arc::downgrade(store), Arc::clone(&sent), self.number);
             let (changes, messages) = when.sent.clone();
@@ -521,6 +548,8 @@ impl World {
         if self.config.flush_disk_type == FlushDiskType::AsyncFlush {
             assert_eq!(report.damaged, [], "a power cut leaves no hole");
         }
+        let lost_end = store.log_store().damage().lost_end();
+        assert_eq!(lost_end, None, "a cut takes only what was not synced");
         if let Some(point) = self.cutting.take().filter(|point| end <= *point) {
             drop(self.stored.split_off(&point));
             drop(self.dead.split_off(&point));
@@ -729,13 +758,8 @@ fn queue_of(store: &Store, topic: &str, queue_id: i32) -> Vec<(i64, i64)> {
 }
 
 fn config() -> ProptestConfig {
-    let cases = std::env::var("MINIMQ_POWER_CUTS")
-        .ok()
-        .and_then(|cases| cases.parse().ok())
-        .unwrap_or(48);
     ProptestConfig {
-        cases,
-        failure_persistence: None,
+        cases: 48,
         max_shrink_iters: 200,
         ..ProptestConfig::default()
     }
@@ -746,30 +770,26 @@ proptest! {
 
     #[test]
     fn sync_flush_keeps_every_acknowledged_message(
-        copies in any::<bool>(),
-        queue_file in queue_file(),
-        ext in any::<bool>(),
+        setup in setup(),
         events in prop::collection::vec(event(), 1..40),
     ) {
-        let mut world = World::new(FlushDiskType::SyncFlush, copies, queue_file, ext);
+        let mut world = World::new(FlushDiskType::SyncFlush, setup);
         events.iter().for_each(|event| world.happen(event));
     }
 
     #[test]
     fn async_flush_keeps_the_start_of_the_log_and_reports_what_is_lost(
-        copies in any::<bool>(),
-        queue_file in queue_file(),
-        ext in any::<bool>(),
+        setup in setup(),
         events in prop::collection::vec(event(), 1..40),
     ) {
-        let mut world = World::new(FlushDiskType::AsyncFlush, copies, queue_file, ext);
+        let mut world = World::new(FlushDiskType::AsyncFlush, setup);
         events.iter().for_each(|event| world.happen(event));
     }
 }
 
 #[test]
 fn a_log_can_be_cut_at_a_message_whose_file_was_deleted() {
-    let mut world = World::new(FlushDiskType::SyncFlush, false, 400, false);
+    let mut world = World::new(FlushDiskType::SyncFlush, Setup::PLAIN);
     let big: Messages = (0..6).map(|_| (0, 0, 9_000)).collect();
     let events = [
         Event::Append(big),
@@ -786,4 +806,49 @@ fn a_log_can_be_cut_at_a_message_whose_file_was_deleted() {
         ),
     ];
     events.iter().for_each(|event| world.happen(event));
+}
+
+/// A closed store with ten messages in one queue. Its next start truncates the last eight.
+fn world_that_is_about_to_truncate(setup: Setup) -> World {
+    let mut world = World::new(FlushDiskType::SyncFlush, setup);
+    world.append(&vec![(0, 0, 500); 10]);
+    world.wait_flushed();
+    world.dispatched();
+    world.work(&Work::CutLog(7)).unwrap();
+    world.kill();
+    world
+}
+
+/// Entries that came back would show a log that has lost its end, and readers would skip new messages in that range.
+#[test]
+fn the_entries_of_a_truncated_log_do_not_come_back_after_a_power_cut() {
+    // The entries are erased in the middle of a file, or go with whole files.
+    for queue_file in [400, 60] {
+        let mut world = world_that_is_about_to_truncate(Setup {
+            queue_file,
+            ..Setup::PLAIN
+        });
+        world.open();
+        world.check();
+        world.happen(&Event::Cut(Kept::NOTHING));
+        assert_eq!(queue_of(world.store(), TOPICS[0], 0).len(), 3);
+    }
+}
+
+#[test]
+fn entries_that_a_killed_start_has_erased_do_not_come_back_either() {
+    // The start is killed before each of its changes to the disk in turn.
+    for changes in 0.. {
+        let mut world = world_that_is_about_to_truncate(Setup::PLAIN);
+        world.disk.fail_power_before(changes);
+        let has_started = world.try_open().is_ok();
+        // The disk keeps what is not synced, as it does after a kill.
+        world.disk.heal();
+        world.open();
+        world.check();
+        world.happen(&Event::Cut(Kept::NOTHING));
+        if has_started {
+            return;
+        }
+    }
 }

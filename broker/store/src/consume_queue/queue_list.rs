@@ -233,6 +233,10 @@ impl QueueList {
         self.truncate_at = Some(at);
     }
 
+    pub(super) fn is_truncating(&self) -> bool {
+        self.truncate_at.is_some()
+    }
+
     pub(super) fn lost(&self) -> &[LostQueue] {
         &self.lost
     }

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -231,8 +231,19 @@ impl ConsumeQueues {
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
     /// them. Queues whose files and messages are lost continue with their previous offset.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
-        self.try_for_each_queue(|q| q.truncate(physical))?;
+        let has_erased = AtomicBool::new(false);
+        self.try_for_each_queue(|q| {
+            has_erased.fetch_or(q.truncate(physical)?, Ordering::Relaxed);
+            Ok(())
+        })?;
         let mut queue_list = self.queue_list.lock();
+        // Recovery takes an entry as proof that the log once reached its record, so no power cut may bring the erased
+        // ones back. If the truncation was requested, an interrupted attempt may have erased them without a sync.
+        if (has_erased.into_inner() || queue_list.is_truncating())
+            && self.segment_io.disk.exists(self.folder())
+        {
+            self.sync_file_system()?;
+        }
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)
                 .begin_at(lost.next_offset);

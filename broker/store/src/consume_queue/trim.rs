@@ -385,13 +385,13 @@ impl ConsumeQueue {
     }
 
     /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
-    /// bytes after the queue's new end.
-    pub(super) fn truncate(&self, physical_offset: i64) -> Result<(), StoreError> {
+    /// bytes after the queue's new end. Returns whether it has erased anything. The erasure is not synced.
+    pub(super) fn truncate(&self, physical_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let keeps_all = writer.ends_by(physical_offset);
         // A queue without files has nothing to correct. Creating them is slow, and can wait for a flush.
         if keeps_all && writer.written == 0 && writer.on_disk == OnDisk::default() {
-            return Ok(());
+            return Ok(false);
         }
         self.write_if_room(&mut writer)?;
         let max = self.max_offset();
@@ -419,14 +419,15 @@ impl ConsumeQueue {
         let recovered = std::mem::take(&mut writer.on_disk);
         self.erased
             .fetch_or(recovered.follows_crash, Ordering::AcqRel);
-        if drops_entries || recovered.dirty || recovered.end > queue_offset {
+        let must_erase = drops_entries || recovered.dirty || recovered.end > queue_offset;
+        if must_erase {
             self.files.erase_from(queue_offset * ENTRY_BYTES)?;
             if let Some(files) = &self.ext_files {
                 files.erase_from(writer.ext.written())?;
             }
             self.erased.store(true, Ordering::Release);
         }
-        Ok(())
+        Ok(must_erase)
     }
 
     /// Reads one entry, even if it is unwritten or lies beyond the queue's maximum offset.
