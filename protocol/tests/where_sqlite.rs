@@ -8,8 +8,6 @@ use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::strategy::ValueTree;
-use proptest::test_runner::TestRunner;
 use serde_json::json;
 
 use crate::where_expressions::keeps;
@@ -152,19 +150,26 @@ fn sqlite(script: String) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-#[test]
-#[ignore = "needs sqlite3"]
-fn generated_expressions_keep_what_sqlite_selects() {
-    let cases = (vec(body(), BODIES), vec(condition(), EXPRESSIONS));
-    let (bodies, conditions) = cases
-        .new_tree(&mut TestRunner::deterministic())
-        .unwrap()
-        .current();
+proptest! {
+    // One case has many expressions, because starting SQLite takes longer than a comparison.
+    #![proptest_config(ProptestConfig { cases: 1, max_shrink_iters: 0, ..ProptestConfig::default() })]
+
+    #[test]
+    #[ignore = "needs sqlite3"]
+    fn generated_expressions_keep_what_sqlite_selects(
+        bodies in vec(body(), BODIES),
+        conditions in vec(condition(), EXPRESSIONS),
+    ) {
+        compare_with_sqlite(&bodies, &conditions);
+    }
+}
+
+fn compare_with_sqlite(bodies: &[String], conditions: &[Condition]) {
     let mut script = "PRAGMA case_sensitive_like = ON; CREATE TABLE messages (body);\n".to_owned();
-    for body in &bodies {
+    for body in bodies {
         script += &format!("INSERT INTO messages VALUES ('{body}');\n");
     }
-    for Condition { sqlite, .. } in &conditions {
+    for Condition { sqlite, .. } in conditions {
         script += &format!("SELECT ({sqlite}) IS TRUE FROM messages ORDER BY rowid;\n");
     }
     let expected = Vec::from_iter(sqlite(script).lines().map(|line| line == "1"));

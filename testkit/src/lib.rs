@@ -35,6 +35,6 @@ pub use keys::{Keys, ON_A_FULL_DISK};
 pub use ledger::Ledger;
 pub use mount::Mount;
 pub use program::Program;
-pub use random::Random;
+pub use random::{Random, seeds};
 pub use rustix::process::Signal;
 pub use skip::skip;

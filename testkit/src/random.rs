@@ -1,4 +1,6 @@
-//! A seeded pseudo-random number generator, for reproducible tests.
+//! Seeds and a pseudo-random number generator, for reproducible tests.
+
+use std::ops::Range;
 
 /// A xorshift64 generator.
 pub struct Random(u64);
@@ -27,4 +29,17 @@ impl Random {
     pub fn one_of<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len())]
     }
+}
+
+/// The seeds that a simulation runs: those of `MINIMQ_SEEDS=FIRST..END`, or else `default`.
+pub fn seeds(default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("MINIMQ_SEEDS") else {
+        return default;
+    };
+    let range = text
+        .split_once("..")
+        .and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
+    range
+        .filter(|range| !range.is_empty())
+        .unwrap_or_else(|| panic!("MINIMQ_SEEDS is \"{text}\", but must be a range such as 7..8"))
 }

@@ -14,7 +14,7 @@
 //! log in a power cut, or a master is elected while a slave has not caught up since a power cut or the previous
 //! election.
 //!
-//! `MINIMQ_SCHEDULES` says how many schedules are tried.
+//! `MINIMQ_SEEDS=100..200` says which schedules are tried.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -582,10 +582,11 @@ impl CopyState {
 
 #[test]
 fn nothing_acknowledged_or_seen_is_lost_whatever_fails_when() {
-    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(200, |text| text.parse().unwrap());
+    let seeds = minimq_testkit::seeds(0..200);
+    let schedules = seeds.end - seeds.start;
     let mut elected = 0;
     let mut acknowledged = 0;
-    for seed in 0..schedules {
+    for seed in seeds {
         let mut world = World::new(seed);
         for _ in 0..STEPS {
             let master = world.master;

@@ -23,7 +23,7 @@
 //! * Brokers that have applied the same records have the same tables.
 //! * A queue has at most one lock holder.
 //!
-//! `MINIMQ_SCHEDULES` says how many schedules are tried.
+//! `MINIMQ_SEEDS=100..200` says which schedules are tried.
 
 mod clients;
 
@@ -664,10 +664,11 @@ fn addresses_of(id: i64) -> MasterAddresses {
 
 #[test]
 fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
-    let schedules = std::env::var("MINIMQ_SCHEDULES").map_or(50, |text| text.parse().unwrap());
+    let seeds = minimq_testkit::seeds(0..50);
+    let schedules = seeds.end - seeds.start;
     let mut elected = 0;
     let mut acknowledged = 0;
-    for seed in 0..schedules {
+    for seed in seeds {
         let run = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
             (0..STEPS).for_each(|_| world.step(true));

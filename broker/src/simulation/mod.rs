@@ -131,9 +131,7 @@ fn run(seed: u64, test: SimulationTest) -> Vec<String> {
 }
 
 fn seeds() -> Range<u64> {
-    let seeds = std::env::var("MINIMQ_SEEDS").unwrap_or_else(|_| "0..2".to_owned());
-    let (first, end) = seeds.split_once("..").expect("MINIMQ_SEEDS is FIRST..END");
-    first.parse().unwrap()..end.parse().unwrap()
+    minimq_testkit::seeds(0..2)
 }
 
 fn run_seeds(test: SimulationTest) {

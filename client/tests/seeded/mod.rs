@@ -32,9 +32,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(180);
 #[test]
 #[ignore = "holds the client to its default timeouts, so it needs the machine for itself; .ci/run runs it"]
 fn every_kind_of_consumer_keeps_its_guarantees() {
-    let seeds = std::env::var("MINIMQ_SEEDS").unwrap_or_else(|_| "0..30".to_owned());
-    let (first, end) = seeds.split_once("..").expect("MINIMQ_SEEDS is FIRST..END");
-    run_all(first.parse().unwrap()..end.parse().unwrap());
+    run_all(minimq_testkit::seeds(0..30));
 }
 
 fn run_all(seeds: Range<u64>) {

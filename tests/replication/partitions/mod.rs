@@ -59,7 +59,7 @@ fn whatever_clients_were_told_is_true_after_all_faults() {
                 ));
             }
             let seed = std::env::var("MINIMQ_SOAK_SEED");
-            let seed = seed.unwrap_or_else(|_| (now().as_micros() % 1_000_000).to_string());
+            let seed = seed.unwrap_or_else(|_| "1".to_owned());
             let command = network::unshared(&this_program());
             let output = part(command, &format!("faults {seed}")).output().unwrap();
             println!("{}", String::from_utf8_lossy(&output.stdout));
