@@ -1,4 +1,4 @@
-//! Broker internals that `mqadmin` and `minimq` use. They are not part of the stable API. The catalog is the
+//! Broker internals that `minimq` uses. They are not part of the stable API. The catalog is the
 //! cluster-wide metadata on the name servers.
 
 use std::sync::Arc;
@@ -17,11 +17,9 @@ use crate::services::Broker;
 use crate::start::Running;
 
 pub use crate::archive_restore::restore_archive;
-pub use crate::config::by_name::cluster_key;
 pub use crate::config::sources::{BrokerSources, Program, StoreAccess};
 pub use crate::config::{USERS_REVISION_FILE, own_account, users_folder};
 pub use crate::local_brokers::LocalBrokers;
-pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;
 
 /// Waits until the broker no longer holds back requests, which it does while it catches up with the catalog.

@@ -27,7 +27,7 @@ pub(super) fn is_local_key(name: &str) -> bool {
 ///
 /// # Errors
 /// The key is unknown, has no effect, cannot change at run time, or is one of `LOCAL_KEYS`.
-pub fn cluster_key(name: &str) -> Result<&'static str, String> {
+pub(crate) fn cluster_key(name: &str) -> Result<&'static str, String> {
     let key = find_key::<BrokerConfig>(name)
         .ok_or_else(|| UpdateError::Unknown(name.to_owned()).to_string())?;
     if let Some(reason) = key.ignored {
@@ -90,5 +90,36 @@ impl BrokerConfig {
     pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
         self.with_value(key, value)
             .is_some_and(|changed| changed.value_of(key) == self.value_of(key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
+
+    use super::*;
+
+    #[test]
+    fn the_protocol_lists_the_keys_that_the_catalog_may_hold() {
+        let mut declared = BTreeSet::new();
+        BrokerConfig::keys(&mut |key| {
+            if cluster_key(key.name).is_ok() {
+                assert!(
+                    key.aliases.is_empty(),
+                    "{} has an alias: make `mqadmin cluster alter` wait for the catalog's entry under the key's own name",
+                    key.name
+                );
+                declared.insert(key.name);
+            }
+        });
+        let listed = BTreeSet::from_iter(CLUSTER_KEYS.iter().copied());
+        assert!(
+            listed == declared,
+            "in CLUSTER_KEYS of protocol/src/internal/catalog/broker_keys.rs, add {:?} and remove {:?}",
+            &declared - &listed,
+            &listed - &declared
+        );
     }
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_archive::{Condition, Segment, Simulated};
+use minimq_journal::is_journal_record;
 use minimq_protocol::message::RecordRef;
 use minimq_store::commit_log::scanner::LogScanner;
 
-use crate::log::journal::is_journal_record;
-use crate::log::journal::record::{changes_in, changes_in_snapshot};
 use crate::services::Broker;
+use crate::simulation::journal_records::{changes_in, changes_in_snapshot};
 use crate::state::{ArchiveEdit, Change};
 
 use super::model::TOPICS;

@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use minimq_journal::is_journal_record;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
 use minimq_protocol::properties::{name as property, priority_of};
 use minimq_store::PhysicalOffset;
 use minimq_store::commit_log::scanner::LogScanner;
 
-use crate::log::journal::is_journal_record;
-use crate::log::journal::record::changes_in;
 use crate::log::records::read_bytes;
 use crate::services::Broker;
+use crate::simulation::journal_records::changes_in;
 use crate::state::Change;
 
 use super::host::{Host, START_MS};

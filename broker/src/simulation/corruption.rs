@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use minimq_journal::is_journal_record;
 use minimq_protocol::message::{Verdict, VerifyBody, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::io::{Disk, SimulatedDisk};
@@ -14,7 +15,6 @@ use minimq_store::{
     StoreError, internal,
 };
 
-use crate::log::journal::is_journal_record;
 use crate::services::Broker;
 
 /// The size of a zeroed block. It is small because the simulation's files are.

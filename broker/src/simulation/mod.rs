@@ -33,6 +33,7 @@ mod corruption;
 mod faults;
 mod filter_server;
 mod host;
+mod journal_records;
 mod lone_store;
 mod low_watermarks;
 mod model;

@@ -23,10 +23,10 @@ use minimq_protocol::name;
 use crate::base::{RwLock, rank};
 use crate::config::BrokerConfig;
 
-use super::archive_change::{ArchiveEdit, ArchiveOwner};
-use super::change::Change;
+use super::Change;
 use super::low_watermarks::LowWatermark;
 use super::topic_retention_hours;
+use super::{ArchiveEdit, ArchiveOwner};
 
 /// What the archive has of one topic.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -14,7 +14,7 @@ use minimq_protocol::internal::on_error::OnError;
 
 use crate::base::{Mutex, RwLock};
 
-use super::change::Change;
+use super::Change;
 use super::mismatches::Mismatches;
 
 /// Maximum number of failures, and of log lines, that are kept for an attachment.

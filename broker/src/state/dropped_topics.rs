@@ -2,42 +2,8 @@
 //! consumers have stopped subscribing to it. The table is persisted in the journal (the metadata changes in the commit
 //! log).
 
-use super::change::Change;
 use super::nested_map::NestedMap;
-
-/// An entry of the table, and also the journal change that sets or removes the entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DroppedTopic {
-    pub(crate) group: String,
-    pub(crate) topic: String,
-    /// The sum of the group's offsets over the topic's queues when the topic was dropped. Subscriptions are known from
-    /// heartbeats, but a client can consume without sending any. A changed sum reveals such a client.
-    ///
-    /// `None` in a change that removes the entry, because the group subscribes to the topic again.
-    pub(crate) offset_sum: Option<i64>,
-}
-
-impl DroppedTopic {
-    /// Encodes the entry for the journal as three lines: offset sum (empty for `None`), topic and group.
-    pub(super) fn to_text(&self) -> String {
-        let sum = self.offset_sum.map(|sum| sum.to_string());
-        format!(
-            "{}\n{}\n{}",
-            sum.unwrap_or_default(),
-            self.topic,
-            self.group
-        )
-    }
-
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.splitn(3, '\n');
-        Some(Self {
-            offset_sum: lines.next()?.parse().ok(),
-            topic: lines.next()?.to_owned(),
-            group: lines.next()?.to_owned(),
-        })
-    }
-}
+use super::{Change, DroppedTopic};
 
 /// The entries, with the group as the outer key and the topic as the inner key.
 #[derive(Debug, Default)]

@@ -7,11 +7,8 @@ use std::ops::Range;
 
 use crate::base::Mutex;
 
-use super::change::Change;
 use super::ranges::Ranges;
-
-/// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
-pub(crate) const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
+use super::{Change, TIMERS_PER_BLOCK};
 
 /// The mask of the bits in `block` that belong to `offsets`.
 pub(crate) fn block_mask(block: i64, offsets: &Range<i64>) -> u128 {

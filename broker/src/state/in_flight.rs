@@ -11,8 +11,9 @@ use minimq_protocol::internal::catalog::entries::ConsumeMode;
 
 use crate::base::{HashMap, RwLock, rank};
 
-use super::change::Change;
-use super::in_flight_queue::{InFlightQueue, Step};
+use super::Change;
+use super::Step;
+use super::in_flight_queue::InFlightQueue;
 use super::offsets::OffsetTable;
 
 /// The in-flight state of one group in one topic.
@@ -269,7 +270,8 @@ pub(crate) fn step_changes(
 
 #[cfg(test)]
 mod tests {
-    use super::super::in_flight_queue::{PendingRun, QUEUES_COUNTED};
+    use super::super::PendingRun;
+    use super::super::in_flight_queue::QUEUES_COUNTED;
     use super::*;
 
     /// Each waiting request asks for the sums twice a second, and a group has such a request for each of its topics.

@@ -3,44 +3,8 @@
 //! another broker set (a master and its slaves), because it then skips messages. The table remembers each late start,
 //! so that `consume/positions/new_sets.rs` can rewind the group if that turns out to be the case.
 
-use std::collections::BTreeSet;
-
-use super::change::Change;
 use super::nested_map::NestedMap;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LateStart {
-    pub(crate) topic: String,
-    pub(crate) group: String,
-    /// When the group started. Never `None` in the table: passing `None` to `LateStarts::set` removes the entry, after
-    /// the group has been rewound.
-    pub(crate) at_ms: Option<i64>,
-    /// The other broker sets that have confirmed that the group had not read the topic there by `at_ms`.
-    pub(crate) confirming_sets: BTreeSet<String>,
-}
-
-impl LateStart {
-    pub(super) fn to_text(&self) -> String {
-        let at_ms = self
-            .at_ms
-            .map(|at_ms| at_ms.to_string())
-            .unwrap_or_default();
-        let lines = [&self.topic, &self.group, &at_ms]
-            .into_iter()
-            .chain(&self.confirming_sets);
-        Vec::from_iter(lines.map(String::as_str)).join("\n")
-    }
-
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.split('\n').map(str::to_owned);
-        Some(Self {
-            topic: lines.next()?,
-            group: lines.next()?,
-            at_ms: lines.next()?.parse().ok(),
-            confirming_sets: lines.collect(),
-        })
-    }
-}
+use super::{Change, LateStart};
 
 /// The outer key is the topic, and the inner key the group.
 #[derive(Debug, Default)]

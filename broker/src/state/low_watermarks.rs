@@ -8,22 +8,6 @@ pub(crate) use minimq_archive::LowWatermark;
 
 use crate::base::{HashMap, RwLock, rank};
 
-use super::change::Change;
-
-impl Change {
-    /// The journal changes that raise a topic's low watermark, each with at most `max_queues` queues.
-    pub(crate) fn raise_low_watermark(
-        watermark: &LowWatermark,
-        topic: &str,
-        max_queues: usize,
-    ) -> Vec<Self> {
-        let parts = watermark.split(max_queues).into_iter();
-        parts
-            .map(|part| Self::LowWatermarkRaised(topic.to_owned(), part))
-            .collect()
-    }
-}
-
 /// The low watermarks of the topics that have one.
 #[derive(Debug, Default)]
 pub(crate) struct LowWatermarks(RwLock<Content, { rank::QUEUE_START }>);

@@ -1,6 +1,5 @@
-//! The broker's in-memory metadata tables (`tables`), and the `Change`s that modify them (`change`, `compat_encoding`).
-//! Changes are persisted in the *journal*, the metadata records in the commit log, and then applied here. Nothing in
-//! this module writes to the log.
+//! The broker's in-memory metadata tables (`tables`). A `Change`, which the crate `minimq_journal` defines, is
+//! persisted in the journal, and then applied here. Nothing in this module writes to the log.
 //!
 //! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
 //! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
@@ -8,18 +7,15 @@
 //!   message).
 //! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
 //! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
-//!   `corrections` (for timestamps from a wrong clock).
-//! - Tiered storage: `archived` and `archive_change`.
+//!   `ages` (which allows for timestamps from a wrong clock).
+//! - Tiered storage: `archived`.
 //! - Server-side filters: `deployed`, and `mismatches` (messages with missing or wrongly typed properties).
 //! - Generic containers: `table`, `nested_map` and `ranges`.
 
 mod account_quotas;
-mod archive_change;
+mod ages;
 mod archived;
 mod catalog_copy;
-mod change;
-mod compat_encoding;
-mod corrections;
 mod delay;
 mod deployed;
 mod dropped_topics;
@@ -41,28 +37,29 @@ mod table;
 mod tables;
 mod topics;
 
-pub(crate) use archive_change::{ArchiveEdit, ArchiveOwner, Ownership};
+pub(crate) use ages::AgeCalculator;
 pub(crate) use archived::{
     ArchiveTable, ArchivedTopic, archive_retention_hours, requested_retention_hours,
 };
-pub(crate) use catalog_copy::{CatalogCopy, CatalogCopyEdit};
-pub(crate) use change::Change;
-pub(crate) use compat_encoding::QUEUE_ENDS_GROUP;
-pub(crate) use corrections::{AgeCalculator, Correction, Corrections};
+pub(crate) use catalog_copy::CatalogCopy;
 pub(crate) use delay::DelayQueue;
 pub(crate) use deployed::{
     ActiveAttachment, DeployedFilterTable, module_changes, push_filter_note,
 };
-pub(crate) use dropped_topics::DroppedTopic;
 pub(crate) use ended::EndedTransactions;
-pub(crate) use expiry_terms::{ExpiryEdit, ExpiryTable, RetentionPeriod};
-pub(crate) use finished_timers::{FinishedTimers, TIMERS_PER_BLOCK};
+pub(crate) use expiry_terms::ExpiryTable;
+pub(crate) use finished_timers::FinishedTimers;
 pub(crate) use groups::{GroupTable, system_groups};
 pub(crate) use in_flight::step_changes;
-pub(crate) use in_flight_queue::{InFlightQueue, PendingRun, ReceiptStatus, Step, Steps};
-pub(crate) use late_starts::{LateStart, LateStarts};
+pub(crate) use in_flight_queue::{InFlightQueue, ReceiptStatus, Steps};
+pub(crate) use late_starts::LateStarts;
 pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
+pub(crate) use minimq_journal::{
+    ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
+    ExpiryEdit, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, RetentionPeriod, Step,
+    TIMERS_PER_BLOCK,
+};
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;

@@ -7,10 +7,10 @@ use minimq_protocol::body::ConsumerOffsetWrapper;
 
 use crate::selector::registered::RegisteredFilters;
 
+use super::Change;
 use super::account_quotas::AccountQuotas;
 use super::archived::ArchiveTable;
 use super::catalog_copy::CatalogCopy;
-use super::change::Change;
 use super::delay::DelayQueue;
 use super::deployed::DeployedFilterTable;
 use super::dropped_topics::DroppedTopics;

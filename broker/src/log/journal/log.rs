@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
+use minimq_journal::GapFile;
 use minimq_protocol::message::{MessageView, RecordRef, SEAL_LEN};
 use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_HALF_TOPIC};
 use minimq_protocol::properties::PropertiesBuf;
@@ -36,7 +37,6 @@ use crate::log::records::{
 };
 use crate::state::Change;
 
-use super::gap_file::GapFile;
 use super::{Gap, Origin, first_half_offset};
 
 /// Maximum body length of a record with more than one change.

@@ -2,8 +2,7 @@
 //! delayed messages and transactions are records of the commit log. The in-memory tables are derived from those
 //! records, so they are as durable as messages, and equal on all replicas.
 //!
-//! "The log" is the commit log, and "the journal" is the metadata records in it. A *snapshot* is a series of such
-//! records with the content of all tables. A *gap* is a record that cannot be applied.
+//! The crate `minimq_journal` has the format of the records, and defines *snapshot* and *gap*.
 //!
 //! A master appends a change and then applies it (`writer`). A broker that starts, follows a master or becomes master
 //! loads the newest snapshot and applies the records after it (`reader`).
@@ -20,23 +19,15 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `record` | the format of a record |
 //! | `snapshot` | writes all tables |
-//! | `gap`, `gap_file` | gaps: records that cannot be applied |
-//! | `salvage`, `check` | recovery from gaps, and an offline check for them |
-//! | `origin` | how copies of delayed and transactional messages name their originals |
+//! | `salvage` | recovery from gaps |
 //! | `log` | what the journal needs of the store; the simulation has its own |
 //! | `upkeep` | queries for the periodic maintenance |
 
-mod check;
-mod gap;
-mod gap_file;
 mod log;
 #[cfg(test)]
 pub(crate) mod memory;
-mod origin;
 mod reader;
-pub(crate) mod record;
 mod salvage;
 mod snapshot;
 #[cfg(test)]
@@ -46,6 +37,7 @@ mod writer;
 
 use std::ops::Range;
 
+use minimq_journal::{RecordHeader, RecordKind};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::StoreError;
 use tokio::sync::watch;
@@ -54,13 +46,10 @@ use tokio::time::Instant;
 use crate::base::{Mutex, MutexGuard, Refusal, may_block, rank};
 use crate::state::{Change, Tables};
 
-use record::{RecordHeader, RecordKind};
 use writer::BufferedProgress;
 
-pub use check::JournalCheck;
-pub(crate) use gap::{Gap, GapCause};
 pub(crate) use log::{JournalLog, ReadLimit, StoreLog};
-pub(crate) use origin::{Origin, first_half_offset, is_journal_record};
+pub(crate) use minimq_journal::{Gap, GapCause, Origin, first_half_offset};
 pub(crate) use upkeep::Activity;
 pub(crate) use writer::Writer;
 

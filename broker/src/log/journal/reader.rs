@@ -15,13 +15,12 @@
 
 use std::ops::Range;
 
+use minimq_journal::{Gap, GapCause, Record, RecordHeader, RecordKind};
 use minimq_store::StoreError;
 
 use crate::state::{Change, Tables};
 
-use super::gap::{Gap, GapCause};
 use super::log::RecordBody;
-use super::record::{Record, RecordHeader, RecordKind};
 use super::{Journal, JournalLog, ReadLimit, State, TableSource};
 
 impl<L: JournalLog> Journal<L> {

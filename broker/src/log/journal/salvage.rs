@@ -10,12 +10,11 @@
 
 use std::collections::BTreeSet;
 
+use minimq_journal::{Gap, GapCause, Record, RecordKind};
 use minimq_store::StoreError;
 
 use crate::state::Change;
 
-use super::gap::{Gap, GapCause};
-use super::record::{Record, RecordKind};
 use super::{Journal, JournalLog, State, StoreLog, TableSource};
 
 /// Maximum number of items listed for one corrupt record.

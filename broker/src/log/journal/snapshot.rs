@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use minimq_journal::{HEADER_LEN, RecordKind};
 use minimq_protocol::refusal::RefusalKind;
 use tokio::time::Instant;
 
@@ -18,7 +19,6 @@ use crate::base::{MutexGuard, Refusal};
 use crate::state::{Change, QUEUE_ENDS_GROUP};
 
 use super::log::RECORD_OVERHEAD;
-use super::record::{HEADER_LEN, RecordKind};
 use super::{Journal, JournalLog, TableSource, Writer, not_master};
 
 /// Minimum bytes of changes after a snapshot before their size makes a new snapshot due.

@@ -1,5 +1,6 @@
 //! The journal on a log in memory. `ha::simulated_elections` runs it through failovers.
 
+use minimq_journal::decode_changes;
 use minimq_protocol::body::{
     DataVersion, MessageQueue, SubscriptionData, SubscriptionGroupConfig, TopicConfig,
 };
@@ -94,13 +95,13 @@ fn every_change_is_read_as_it_was_written_and_its_bytes_stay_the_same() {
     one_of_each()
         .iter()
         .for_each(|change| change.encode(&mut bytes));
-    assert_eq!(record::decode_changes(&bytes), Some(one_of_each()));
+    assert_eq!(decode_changes(&bytes), Some(one_of_each()));
     assert_eq!(
         crc32fast::hash(&bytes),
         1_792_032_285,
         "stores of released versions have these bytes"
     );
-    assert_eq!(record::decode_changes(&bytes[..bytes.len() - 1]), None);
+    assert_eq!(decode_changes(&bytes[..bytes.len() - 1]), None);
 }
 
 #[test]
@@ -150,7 +151,7 @@ proptest! {
     #[test]
     fn any_bytes_are_read_without_a_panic(kind in 0_u8..24, rest: Vec<u8>) {
         let bytes = [&[kind], &rest[..]].concat();
-        let _ = (record::decode_changes(&bytes), RecordHeader::decode(&bytes));
+        let _ = (decode_changes(&bytes), RecordHeader::decode(&bytes));
     }
 
     #[test]
@@ -373,10 +374,7 @@ fn the_ends_of_queues_are_offsets_to_a_release_that_does_not_know_them() {
     let change = Change::QueueEnds { topic, ends };
     change.encode(&mut bytes);
     as_offsets.encode(&mut same);
-    assert_eq!(
-        (record::decode_changes(&bytes), bytes),
-        (Some(vec![change]), same)
-    );
+    assert_eq!((decode_changes(&bytes), bytes), (Some(vec![change]), same));
 }
 
 #[test]
@@ -404,7 +402,7 @@ fn tables_from_elsewhere_replace_those_of_every_replica() {
 fn an_optional_change_of_a_later_release_does_not_hide_the_next_one() {
     let mut bytes = vec![42, 7, 3, b'n', b'e', b'w'];
     Change::timer_done(5).encode(&mut bytes);
-    let changes = record::decode_changes(&bytes).unwrap();
+    let changes = decode_changes(&bytes).unwrap();
     assert!(matches!(changes[0], Change::Optional { kind: 7, .. }));
     assert_eq!(changes[1..], [Change::timer_done(5)]);
 }

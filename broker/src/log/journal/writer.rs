@@ -17,10 +17,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use minimq_journal::{HEADER_LEN, RecordHeader, RecordKind};
+
 use crate::base::{MutexGuard, Refusal, rank};
 use crate::state::{Change, EndedTransactions, FinishedTimers, Tables, offset_changes};
 
-use super::record::{HEADER_LEN, RecordHeader, RecordKind};
 use super::{Journal, JournalLog, State, TableSource};
 
 /// Progress of delayed messages, timers and transactions that is in the tables, but in no record yet.

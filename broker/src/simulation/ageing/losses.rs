@@ -11,14 +11,14 @@
 //! `model` knows up to which offset the commit log was deleted (`expiry.log_offset`).
 
 use minimq_archive::Segment;
+use minimq_journal::is_journal_record;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_store::commit_log::scanner::LogScanner;
 
-use crate::log::journal::is_journal_record;
-use crate::log::journal::record::changes_in;
 use crate::simulation::faults;
 use crate::simulation::host::Host;
+use crate::simulation::journal_records::changes_in;
 use crate::simulation::scenario::Topology;
 use crate::state::{ArchiveEdit, Change};
 

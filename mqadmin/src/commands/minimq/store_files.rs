@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use minimq_broker::internal::JournalCheck;
+use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::internal::verify_and_show;

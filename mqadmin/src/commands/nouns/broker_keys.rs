@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use minimq_broker::internal::cluster_key;
 use minimq_client::internal::{key_origins, set_cluster_key};
 use serde_json::json;
 
@@ -154,7 +153,7 @@ async fn alter_catalog(
             confirm_retention_change(cx, catalog, key, value).await?;
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
-        let subject = ChangedEntries::BrokerKey(cluster_key(key).unwrap_or(key));
+        let subject = ChangedEntries::BrokerKey(key);
         let ApplyOutcome {
             brokers: masters,
             failures,

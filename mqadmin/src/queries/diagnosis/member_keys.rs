@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_broker::internal::cluster_key;
+use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
 
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
@@ -58,10 +58,9 @@ fn is_compared(key: &str, config: &BTreeMap<String, String>) -> bool {
     let uses_elections = config
         .get("enableControllerMode")
         .is_some_and(|value| value == "true");
-    // `cluster_key` succeeds for the keys that can be set cluster-wide.
     STATIC_KEYS.contains(&key)
         || uses_elections && MASTER_KEYS.contains(&key)
-        || cluster_key(key).is_ok() && !MAY_DIFFER.contains(&key)
+        || CLUSTER_KEYS.contains(&key) && !MAY_DIFFER.contains(&key)
 }
 
 fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> Finding {
@@ -80,9 +79,9 @@ fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> F
             "how the set behaves depends on which member is master",
         ),
     };
-    let remedy = match cluster_key(key) {
-        Ok(_) => format!("`mqadmin cluster alter --set {key}=VALUE` sets it on all brokers, and `broker alter HOST:PORT` on one"),
-        Err(_) => "start all members with the same value; `mqadmin broker describe HOST:PORT` shows where each comes from".to_owned(),
+    let remedy = match CLUSTER_KEYS.contains(&key) {
+        true => format!("`mqadmin cluster alter --set {key}=VALUE` sets it on all brokers, and `broker alter HOST:PORT` on one"),
+        false => "start all members with the same value; `mqadmin broker describe HOST:PORT` shows where each comes from".to_owned(),
     };
     finding(
         Severity::Warning,

@@ -1,6 +1,4 @@
-//! The changes of the broker's metadata tables, and their binary encoding. Changes are stored in the *journal*:
-//! metadata records that lie between the messages in the commit log. A *snapshot* is a series of changes that rebuilds
-//! all tables.
+//! The changes of the broker's metadata tables, and their binary encoding.
 //!
 //! An encoded change is one byte for its kind (the numbers in `encode` and `decode_stored`), followed by its fields.
 //! Integers are varints, and strings and lists have a length prefix. `broker/store/README.md` has the format.
@@ -9,24 +7,25 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use minimq_archive::LowWatermark;
 use minimq_protocol::body::{
     Attributes, DataVersion, FilterAttachment, FilterVersion, FullGroup, FullTopic, MessageQueue,
     SubscriptionData,
 };
 
-use super::archive_change::{ArchiveEdit, ArchiveOwner};
-use super::catalog_copy::CatalogCopyEdit;
-use super::compat_encoding::{from_compat_form, to_compat_form};
-use super::dropped_topics::DroppedTopic;
-use super::expiry_terms::ExpiryEdit;
-use super::finished_timers::TIMERS_PER_BLOCK;
-use super::in_flight_queue::{PendingRun, Step};
-use super::late_starts::LateStart;
-use super::low_watermarks::LowWatermark;
+use crate::archive_change::{ArchiveEdit, ArchiveOwner};
+use crate::catalog_change::CatalogCopyEdit;
+use crate::compat_encoding::{from_compat_form, to_compat_form};
+use crate::expiry_change::ExpiryEdit;
+use crate::group_change::{DroppedTopic, LateStart};
+use crate::in_flight_change::{PendingRun, Step};
+
+/// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
+pub const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 
 /// One change of one table. Changes are idempotent.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Change {
+pub enum Change {
     /// A topic is created or changed. In all variants, the `DataVersion` is the table's version after the change.
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, with the offsets of all groups and the messages before this record.
@@ -153,8 +152,20 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    /// The journal changes that raise a topic's low watermark, each with at most `max_queues` queues.
+    pub fn raise_low_watermark(
+        watermark: &LowWatermark,
+        topic: &str,
+        max_queues: usize,
+    ) -> Vec<Self> {
+        let parts = watermark.split(max_queues).into_iter();
+        parts
+            .map(|part| Self::LowWatermarkRaised(topic.to_owned(), part))
+            .collect()
+    }
+
     /// The change that marks the timer message at this queue offset as done.
-    pub(crate) fn timer_done(offset: i64) -> Self {
+    pub fn timer_done(offset: i64) -> Self {
         let block = offset / TIMERS_PER_BLOCK;
         Self::TimersDone {
             blocks: block..block + 1,
@@ -163,7 +174,7 @@ impl Change {
     }
 
     /// Appends the change's bytes.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>) {
         // An earlier release cannot decode a kind that it does not know. So some newer changes are stored "in
         // disguise": as an older kind under a reserved name, which such a release applies harmlessly. For example,
         // `QueueEnds` is stored as the `Offsets` of the group `minimq.queueEnds`. `decode` converts them back.
@@ -262,7 +273,7 @@ impl Change {
     }
 
     /// Decodes one change and advances `bytes` past it. Returns `None` if the input is not a valid change.
-    pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let stored = Self::decode_stored(bytes)?;
         Some(from_compat_form(&stored).unwrap_or(stored))
     }
@@ -374,16 +385,16 @@ impl Change {
     }
 }
 
-pub(super) struct Encoder<'o>(&'o mut Vec<u8>);
+pub(crate) struct Encoder<'o>(&'o mut Vec<u8>);
 
 impl Encoder<'_> {
-    pub(super) fn kind(&mut self, kind: u8) -> &mut Self {
+    pub(crate) fn kind(&mut self, kind: u8) -> &mut Self {
         self.0.put_u8(kind);
         self
     }
 
     /// Writes a varint: seven bits a byte, the lowest first. Offsets are small, and there may be millions.
-    pub(super) fn number(&mut self, number: i64) -> &mut Self {
+    pub(crate) fn number(&mut self, number: i64) -> &mut Self {
         let mut rest = number as u64;
         while rest >= 0x80 {
             self.0.put_u8(rest as u8 | 0x80);
@@ -398,12 +409,12 @@ impl Encoder<'_> {
         self
     }
 
-    pub(super) fn text(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn text(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
 
     /// Writes the number of items, and then each item.
-    pub(super) fn list<T>(
+    pub(crate) fn list<T>(
         &mut self,
         items: impl ExactSizeIterator<Item = T>,
         item: impl Fn(&mut Self, T) -> &mut Self,
@@ -426,7 +437,7 @@ impl Encoder<'_> {
         })
     }
 
-    pub(super) fn watermark(&mut self, topic: &str, watermark: &LowWatermark) -> &mut Self {
+    pub(crate) fn watermark(&mut self, topic: &str, watermark: &LowWatermark) -> &mut Self {
         self.text(topic)
             .number(watermark.below)
             .number(watermark.before_ms);
@@ -474,10 +485,10 @@ impl Encoder<'_> {
     }
 }
 
-pub(super) struct Decoder<'r, 'b>(&'r mut &'b [u8]);
+pub(crate) struct Decoder<'r, 'b>(&'r mut &'b [u8]);
 
 impl<'b> Decoder<'_, 'b> {
-    pub(super) fn number(&mut self) -> Option<i64> {
+    pub(crate) fn number(&mut self) -> Option<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.0.try_get_u8().ok()?;
@@ -489,7 +500,7 @@ impl<'b> Decoder<'_, 'b> {
         None
     }
 
-    pub(super) fn number_i32(&mut self) -> Option<i32> {
+    pub(crate) fn number_i32(&mut self) -> Option<i32> {
         self.number()?.try_into().ok()
     }
 
@@ -498,11 +509,11 @@ impl<'b> Decoder<'_, 'b> {
         self.0.split_off(..len)
     }
 
-    pub(super) fn text(&mut self) -> Option<String> {
+    pub(crate) fn text(&mut self) -> Option<String> {
         String::from_utf8(self.bytes()?.to_vec()).ok()
     }
 
-    pub(super) fn list<T, C: FromIterator<T>>(
+    pub(crate) fn list<T, C: FromIterator<T>>(
         &mut self,
         item: fn(&mut Self) -> Option<T>,
     ) -> Option<C> {

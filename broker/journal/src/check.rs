@@ -1,17 +1,15 @@
-//! An offline check of the journal (the metadata changes in the commit log), in a store that no broker has open. A
-//! starting broker builds its metadata tables from the journal's newest snapshot (a full copy of the tables) and the
-//! records after it. This check finds the *gaps* that would prevent that: records that are corrupt, deleted or written
-//! by a later release.
+//! An offline check of the journal, in a store that no broker has open. It finds the gaps that would keep a starting
+//! broker from building its tables.
 
 use std::path::Path;
 
 use minimq_protocol::message::{RecordRef, Verdict, VerifyBody, check};
 use minimq_store::StoreError;
 
-use super::gap::{Gap, GapCause};
-use super::gap_file::GapFile;
-use super::record::Record;
-use super::{Origin, is_journal_record};
+use crate::gap::{Gap, GapCause};
+use crate::gap_file::GapFile;
+use crate::origin::{Origin, is_journal_record};
+use crate::record::Record;
 
 /// Visits the records of a log in order, and finds the gaps that a starting broker would find.
 #[derive(Debug)]

@@ -1,22 +1,20 @@
-//! Backward-compatible encoding for six newer kinds of `Change`, the entries of the journal (the broker's replicated
-//! log of metadata changes). Each is disguised as a change of an older kind, under a reserved name that no real group,
-//! topic or filter can have. Earlier releases apply such a change harmlessly, whereas an unknown kind would make them
-//! abandon the journal.
+//! Backward-compatible encoding for six newer kinds of `Change`. Each is disguised as a change of an older kind, under
+//! a reserved name that no real group, topic or filter can have. Earlier releases apply such a change harmlessly,
+//! whereas an unknown kind would make them abandon the journal.
 //!
 //! These encodings are released and must not change. Any further change that readers may ignore should be a
 //! [`Change::Optional`], once no replica can still run 0.1.4.
 
 use minimq_archive::QueueRange;
 
-use super::archive_change::ArchiveEdit;
-use super::change::Change;
-use super::dropped_topics::DroppedTopic;
-use super::expiry_terms::ExpiryEdit;
-use super::late_starts::LateStart;
+use crate::archive_change::ArchiveEdit;
+use crate::change::Change;
+use crate::expiry_change::ExpiryEdit;
+use crate::group_change::{DroppedTopic, LateStart};
 
 /// The reserved group whose offsets encode `QueueEnds`. In journal snapshots written by releases up to commit
 /// `5dcdc27`, the last change deletes this group's offsets again.
-pub(crate) const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
+pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 /// The reserved group whose `OffsetsDeleted` encodes a `LateStart`.
 const LATE_START_GROUP: &str = "minimq.lateStart";
 /// The reserved group whose `OffsetsDeleted` encodes a `DroppedTopic`.
@@ -30,7 +28,7 @@ const PURGED_SUFFIX: &str = ".purged";
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.
-pub(super) fn to_compat_form(change: &Change) -> Option<Change> {
+pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
     Some(match change {
         Change::QueueEnds { topic, ends } => Change::Offsets {
             group: QUEUE_ENDS_GROUP.into(),
@@ -72,7 +70,7 @@ pub(super) fn to_compat_form(change: &Change) -> Option<Change> {
 }
 
 /// The change that `stored` encodes. `None` if `stored` is an ordinary change.
-pub(super) fn from_compat_form(stored: &Change) -> Option<Change> {
+pub(crate) fn from_compat_form(stored: &Change) -> Option<Change> {
     Some(match stored {
         Change::Offsets {
             group,

@@ -1,25 +1,23 @@
-//! Changes to the broker's archive table, and their binary encoding in the journal (the metadata records in the commit
-//! log). The archive is object storage or a folder to which old messages are uploaded as segments. The table has the
-//! archive's owner, and for each topic an entry that lists its segments. `broker/store/README.md` has the format.
+//! Changes of the broker's archive table, and their encoding. The table has the archive's owner, and for each topic an
+//! entry that lists its segments.
 
 use std::ops::Range;
 
-use minimq_archive::{QueueRange, Segment};
+use minimq_archive::{LowWatermark, QueueRange, Segment};
 
-use super::change::{Change, Decoder, Encoder};
-use super::low_watermarks::LowWatermark;
+use crate::change::{Change, Decoder, Encoder};
 
-/// Identifies the archive that the table describes. A broker set (a master and its slaves) may write to an archive only
+/// Identifies the archive that the table describes. A broker set may write to an archive only
 /// if the archive's marker object holds this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ArchiveOwner {
-    pub(crate) id: u64,
-    pub(crate) ownership: Ownership,
+pub struct ArchiveOwner {
+    pub id: u64,
+    pub ownership: Ownership,
 }
 
 /// How far this broker set has established that it owns the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ownership {
+pub enum Ownership {
     /// The id is chosen, but the marker is possibly not written yet.
     Claimed = 0,
     /// The marker is written, so a storage location without it is the wrong one.
@@ -29,11 +27,11 @@ pub(crate) enum Ownership {
 }
 
 impl ArchiveOwner {
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
+    pub(crate) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         out.number(self.id as i64).number(self.ownership as i64)
     }
 
-    pub(super) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+    pub(crate) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
         let id = decoder.number()? as u64;
         let ownership = match decoder.number()? {
             0 => Ownership::Claimed,
@@ -47,9 +45,8 @@ impl ArchiveOwner {
 
 /// A change of one topic's entry.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum ArchiveEdit {
-    /// Resets the entry. A snapshot (a full copy of the tables in the journal) writes this first, and then the edits
-    /// that rebuild the entry.
+pub enum ArchiveEdit {
+    /// Resets the entry. A snapshot writes this first, and then the edits that rebuild the entry.
     Cleared,
     /// Sets the topic's retention in the archive.
     RetentionHours(i64),
@@ -77,7 +74,7 @@ pub(crate) enum ArchiveEdit {
 impl ArchiveEdit {
     /// Converts edits to journal changes, and splits long lists. `max_queues` is the journal's size limit for one
     /// change, as a number of queue offsets.
-    pub(crate) fn to_journal_changes(
+    pub fn to_journal_changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
         max_queues: usize,
@@ -122,7 +119,7 @@ impl ArchiveEdit {
         }
     }
 
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
+    pub(crate) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
             // These edits never get here: `Change::encode` writes them as older kinds of change, so that earlier
             // releases can read the journal.
@@ -146,7 +143,7 @@ impl ArchiveEdit {
         }
     }
 
-    pub(super) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+    pub(crate) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
         Some(match decoder.number()? {
             0 => Self::Cleared,
             1 => Self::RetentionHours(decoder.number()?),

@@ -1,6 +1,5 @@
-//! The file `config/journal-gaps`, which remembers *gaps* across restarts. A gap is a lost record of the journal, the
-//! broker's metadata changes in the commit log. The file is removed once the journal has a new, intact snapshot of all
-//! metadata. Its lines are:
+//! The file `config/journal-gaps`, which remembers gaps across restarts. The file is removed once the journal has a
+//! new, intact snapshot. Its lines are:
 //!
 //! * `lost FROM TO`: crash recovery has truncated the journal's last record, which had this log range. The log shows no
 //!   trace of that, so later starts would not notice the loss without this line.
@@ -14,17 +13,17 @@ use std::path::{Path, PathBuf};
 use minimq_common::atomic_file;
 use minimq_store::StoreError;
 
-use super::gap::Gap;
+use crate::gap::Gap;
 
 #[derive(Debug)]
-pub(super) struct GapFile {
+pub struct GapFile {
     path: PathBuf,
     lost_tail: Option<Range<i64>>,
     accepted: BTreeSet<i64>,
 }
 
 impl GapFile {
-    pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
+    pub fn open(root: &Path) -> Result<Self, StoreError> {
         let mut file = Self {
             path: root.join("config").join("journal-gaps"),
             lost_tail: None,
@@ -45,12 +44,12 @@ impl GapFile {
         Ok(file)
     }
 
-    pub(super) fn lost_tail(&self) -> Option<Range<i64>> {
+    pub fn lost_tail(&self) -> Option<Range<i64>> {
         self.lost_tail.clone()
     }
 
     /// Records the range of a truncated last record, unless one at the same or a later offset is already recorded.
-    pub(super) fn record_lost_tail(&mut self, range: Range<i64>) -> Result<(), StoreError> {
+    pub fn record_lost_tail(&mut self, range: Range<i64>) -> Result<(), StoreError> {
         if self
             .lost_tail
             .as_ref()
@@ -62,16 +61,16 @@ impl GapFile {
         self.save()
     }
 
-    pub(super) fn are_accepted(&self, gaps: &[Gap]) -> bool {
+    pub fn are_accepted(&self, gaps: &[Gap]) -> bool {
         gaps.iter().all(|gap| self.accepted.contains(&gap.at))
     }
 
-    pub(super) fn accept(&mut self, gaps: &[Gap]) -> Result<(), StoreError> {
+    pub fn accept(&mut self, gaps: &[Gap]) -> Result<(), StoreError> {
         self.accepted.extend(gaps.iter().map(|gap| gap.at));
         self.save()
     }
 
-    pub(super) fn clear(&mut self) -> Result<(), StoreError> {
+    pub fn clear(&mut self) -> Result<(), StoreError> {
         if self.lost_tail.is_some() || !self.accepted.is_empty() {
             std::fs::remove_file(&self.path)
                 .map_err(|error| StoreError::io(&self.path, "remove", error))?;

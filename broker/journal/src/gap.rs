@@ -1,5 +1,4 @@
-//! Describes a gap: a part of the journal (the metadata changes in the commit log) that a broker cannot apply, so that
-//! its tables of topics, groups and offsets may be wrong.
+//! Describes a gap, and what an operator can do about it.
 
 use std::fmt;
 use std::fmt::Display;
@@ -7,27 +6,26 @@ use std::ops::Range;
 
 /// Why a part cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GapCause {
+pub enum GapCause {
     Corrupt,
     /// The record is intact, but holds a kind of change that only a later mini-MQ release knows.
     LaterRelease,
-    /// The commit log file with the newest snapshot is gone. A snapshot is a full copy of the tables, to which the
-    /// later changes are applied.
+    /// The commit log file with the newest snapshot is gone.
     Deleted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
-    pub(crate) at: i64,
+    pub at: i64,
     /// The end offset of the record, if known. It is unknown for a deleted snapshot, and for a missing record that was
     /// noticed only because each journal record holds the offset of its predecessor.
-    pub(crate) end: Option<i64>,
-    pub(crate) cause: GapCause,
+    pub end: Option<i64>,
+    pub cause: GapCause,
 }
 
 impl Gap {
-    pub(super) fn of_record(range: &Range<i64>, cause: GapCause) -> Self {
+    pub fn of_record(range: &Range<i64>, cause: GapCause) -> Self {
         Self {
             at: range.start,
             end: Some(range.end),
@@ -35,7 +33,7 @@ impl Gap {
         }
     }
 
-    pub(super) fn of_deleted_snapshot(log_start: i64) -> Self {
+    pub fn of_deleted_snapshot(log_start: i64) -> Self {
         Self {
             at: log_start,
             end: None,
@@ -44,7 +42,7 @@ impl Gap {
     }
 
     /// The operator message for a running broker with this gap: the consequences and the remedy.
-    pub(crate) fn operator_message(&self) -> String {
+    pub fn operator_message(&self) -> String {
         let remedy = match self.cause {
             GapCause::LaterRelease => "Upgrade it to the release of its master",
             GapCause::Corrupt | GapCause::Deleted => {

@@ -11,7 +11,7 @@
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 
-use crate::state::Change;
+use crate::change::Change;
 
 /// Bits for the delay level.
 const LEVEL_BITS: u32 = 16;
@@ -19,8 +19,8 @@ const LEVEL_BITS: u32 = 16;
 /// Why the broker wrote a record. A transaction is identified by the queue offset of its first half message, even after
 /// that message has been copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A record of the journal: the changes to topics, groups and offsets that the broker stores in the commit log.
+pub enum Origin {
+    /// A record of the journal.
     Journal,
     /// Delivers or moves the delayed message at this offset of a level's queue.
     Delayed { level: i32, offset: i64 },
@@ -35,7 +35,7 @@ pub(crate) enum Origin {
 impl Origin {
     /// The value of `preparedTransactionOffset`: the kind in the two lowest bits and the value above them, all inverted
     /// to make the number negative.
-    pub(crate) fn encode(self) -> i64 {
+    pub fn encode(self) -> i64 {
         let (kind, value) = match self {
             Self::Journal => (0, 0),
             Self::Delayed { level, offset } => {
@@ -49,12 +49,12 @@ impl Origin {
         !(value << 2 | kind)
     }
 
-    pub(crate) fn of<B: AsRef<[u8]>>(record: &MessageView<B>) -> Option<Self> {
+    pub fn of<B: AsRef<[u8]>>(record: &MessageView<B>) -> Option<Self> {
         Self::decode(record.prepared_transaction_offset())
     }
 
     /// Reverses `encode`. `None` for a non-negative number, which is an ordinary message's.
-    pub(crate) fn decode(encoded: i64) -> Option<Self> {
+    pub fn decode(encoded: i64) -> Option<Self> {
         let bits = !encoded;
         let value = bits >> 2;
         (bits >= 0).then_some(match bits & 3 {
@@ -71,7 +71,7 @@ impl Origin {
 
     /// The change of the metadata tables that is implied by a record with this origin, stored in `topic` at
     /// `queue_offset`.
-    pub(crate) fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
+    pub fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
             // A copied half message takes up a queue offset that identifies no transaction. Ended transactions are
             // stored as ranges of offsets, so mark this offset as ended; otherwise it would leave a permanent gap
@@ -84,7 +84,7 @@ impl Origin {
     }
 
     /// The change that marks the original message as done.
-    pub(crate) fn completion(self) -> Option<Change> {
+    pub fn completion(self) -> Option<Change> {
         match self {
             Self::Delayed { level, offset } => Some(Change::Delivered {
                 level,
@@ -99,7 +99,7 @@ impl Origin {
 
 /// The queue offset that identifies the transaction of `half`: that of the original if `half` is a copy, otherwise its
 /// own.
-pub(crate) fn first_half_offset(half: &MessageView) -> i64 {
+pub fn first_half_offset(half: &MessageView) -> i64 {
     match Origin::of(half) {
         Some(Origin::ContinuesTransaction(first)) => first,
         _ => half.queue_offset(),
@@ -107,6 +107,6 @@ pub(crate) fn first_half_offset(half: &MessageView) -> i64 {
 }
 
 /// Whether a broker has written this record for its journal.
-pub(crate) fn is_journal_record<B: AsRef<[u8]>>(record: &MessageView<B>) -> bool {
+pub fn is_journal_record<B: AsRef<[u8]>>(record: &MessageView<B>) -> bool {
     record.topic() == name::JOURNAL_TOPIC && Origin::of(record) == Some(Origin::Journal)
 }

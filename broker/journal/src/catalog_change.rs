@@ -1,0 +1,46 @@
+//! Changes of a broker's copy of the catalog, and their encoding.
+
+use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
+
+use crate::change::{Decoder, Encoder};
+
+/// A change of the copy.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CatalogCopyEdit {
+    Store(Entry),
+    Remove(String),
+    /// Marks the copy as having all entries of this catalog version.
+    Complete(Version),
+    /// Empties the copy, because the set has left the catalog. Its settings stay in effect. Broker keys are therefore
+    /// kept: unlike topics and groups, they are stored nowhere else.
+    Clear,
+}
+
+impl CatalogCopyEdit {
+    pub(crate) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
+        match self {
+            Self::Store(entry) => out
+                .kind(0)
+                .text(&entry.key)
+                .number(entry.revision)
+                .text(&entry.value.0),
+            Self::Remove(key) => out.kind(1).text(key),
+            Self::Complete(version) => out.kind(2).text(&version.id).number(version.revision),
+            Self::Clear => out.kind(3),
+        }
+    }
+
+    pub(crate) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+        Some(match decoder.number()? {
+            0 => Self::Store(Entry::new(
+                decoder.text()?,
+                decoder.number()?,
+                Opaque(decoder.text()?),
+            )),
+            1 => Self::Remove(decoder.text()?),
+            2 => Self::Complete(Version::new(decoder.text()?, decoder.number()?)),
+            3 => Self::Clear,
+            _ => return None,
+        })
+    }
+}

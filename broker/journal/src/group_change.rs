@@ -1,0 +1,73 @@
+//! Changes of what is known about a consumer group in a topic. They are stored as text: see `compat_encoding`.
+
+use std::collections::BTreeSet;
+
+/// A topic in which a group has offsets, but to which it no longer subscribes. As a change, it sets or removes that
+/// entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DroppedTopic {
+    pub group: String,
+    pub topic: String,
+    /// The sum of the group's offsets over the topic's queues when the topic was dropped. Subscriptions are known from
+    /// heartbeats, but a client can consume without sending any. A changed sum reveals such a client.
+    ///
+    /// `None` in a change that removes the entry, because the group subscribes to the topic again.
+    pub offset_sum: Option<i64>,
+}
+
+impl DroppedTopic {
+    /// Encodes the entry for the journal as three lines: offset sum (empty for `None`), topic and group.
+    pub(crate) fn to_text(&self) -> String {
+        let sum = self.offset_sum.map(|sum| sum.to_string());
+        format!(
+            "{}\n{}\n{}",
+            sum.unwrap_or_default(),
+            self.topic,
+            self.group
+        )
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.splitn(3, '\n');
+        Some(Self {
+            offset_sum: lines.next()?.parse().ok(),
+            topic: lines.next()?.to_owned(),
+            group: lines.next()?.to_owned(),
+        })
+    }
+}
+
+/// A group that was taken for new, and has started after the first message of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LateStart {
+    pub topic: String,
+    pub group: String,
+    /// When the group started. Never `None` in the table: a change with `None` removes the entry, after
+    /// the group has been rewound.
+    pub at_ms: Option<i64>,
+    /// The other broker sets that have confirmed that the group had not read the topic there by `at_ms`.
+    pub confirming_sets: BTreeSet<String>,
+}
+
+impl LateStart {
+    pub(crate) fn to_text(&self) -> String {
+        let at_ms = self
+            .at_ms
+            .map(|at_ms| at_ms.to_string())
+            .unwrap_or_default();
+        let lines = [&self.topic, &self.group, &at_ms]
+            .into_iter()
+            .chain(&self.confirming_sets);
+        Vec::from_iter(lines.map(String::as_str)).join("\n")
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.split('\n').map(str::to_owned);
+        Some(Self {
+            topic: lines.next()?,
+            group: lines.next()?,
+            at_ms: lines.next()?.parse().ok(),
+            confirming_sets: lines.collect(),
+        })
+    }
+}

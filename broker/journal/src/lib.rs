@@ -1,0 +1,51 @@
+//! The stored format of the broker's journal, and an offline check of it. The broker's `state` has the tables, and its
+//! `log::journal` writes and replays the records. `broker/store/README.md` describes the bytes. This crate's API is not
+//! stable.
+//!
+//! The *journal* is the chain of commit log records that hold the changes of the broker's metadata tables: topics,
+//! groups, offsets and so on. A *snapshot* is a series of such records with the content of all tables. A starting
+//! broker loads the newest snapshot, and applies the records after it. A *gap* is a part of the journal that it cannot
+//! apply, so that its tables may be wrong.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `record` | a record: a header and changes |
+//! | `change` | the kinds of change, and their encoding |
+//! | `…_change`, `corrections` | what some kinds carry |
+//! | `compat_encoding` | newer kinds, stored as older ones |
+//! | `origin` | marks the journal's records, and the other records that a broker writes itself |
+//! | `gap`, `gap_file`, `check` | gaps, the file that remembers them, and the offline check |
+
+#![forbid(unsafe_code)]
+#![allow(
+    missing_docs,
+    reason = "only the broker and `mqadmin` use these items, so a comment must say more than the name"
+)]
+
+mod archive_change;
+mod catalog_change;
+mod change;
+mod check;
+mod compat_encoding;
+mod corrections;
+mod expiry_change;
+mod gap;
+mod gap_file;
+mod group_change;
+mod in_flight_change;
+mod origin;
+mod record;
+
+pub use archive_change::{ArchiveEdit, ArchiveOwner, Ownership};
+pub use catalog_change::CatalogCopyEdit;
+pub use change::{Change, TIMERS_PER_BLOCK};
+pub use check::JournalCheck;
+pub use compat_encoding::QUEUE_ENDS_GROUP;
+pub use corrections::{Correction, Corrections};
+pub use expiry_change::{ExpiryEdit, RetentionPeriod};
+pub use gap::{Gap, GapCause};
+pub use gap_file::GapFile;
+pub use group_change::{DroppedTopic, LateStart};
+pub use in_flight_change::{PendingRun, Step};
+pub use origin::{Origin, first_half_offset, is_journal_record};
+pub use record::{HEADER_LEN, Record, RecordHeader, RecordKind, decode_changes};

@@ -1,0 +1,37 @@
+//! Computes the age of messages for retention, from their store timestamps and the corrections for wrong clocks.
+
+use std::ops::Range;
+
+use super::Corrections;
+
+/// Another broker's correction is ignored if its `latest_ms` is further than this in the future: that broker's clock
+/// then disagrees with the local one.
+const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
+
+/// A trusted current time, with the corrections needed to compute message ages from it.
+pub(crate) struct AgeCalculator {
+    pub(crate) now_ms: i64,
+    pub(crate) corrections: Corrections,
+}
+
+impl AgeCalculator {
+    /// Adds another broker's corrections. A clock jump that both brokers have seen is applied twice, but never moves a
+    /// timestamp beyond `latest_ms`.
+    pub(crate) fn add_corrections(&mut self, others: Corrections) {
+        let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
+        let all = &mut self.corrections.0;
+        all.extend(
+            others
+                .0
+                .into_iter()
+                .filter(|other| other.latest_ms <= limit_ms),
+        );
+        all.sort_by_key(|correction| correction.latest_ms);
+    }
+
+    /// The minimum age of a message with this store timestamp in this range of the log.
+    pub(crate) fn age_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
+        self.now_ms
+            .saturating_sub(self.corrections.corrected_ms(offsets, stored_ms))
+    }
+}
