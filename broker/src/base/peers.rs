@@ -115,6 +115,13 @@ pub(crate) trait Duplex:
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex for S {}
 
+/// What another broker reports of its log.
+pub(crate) struct LogHistory {
+    pub(crate) range: Range<i64>,
+    /// Empty if that broker has none, or is too old to report them.
+    pub(crate) epochs: Vec<Epoch>,
+}
+
 /// The calls to other servers.
 pub(crate) trait Peers: Send + Sync {
     /// Whether a name server knows of a catalog. Any name server can be asked.
@@ -198,8 +205,8 @@ pub(crate) trait Peers: Send + Sync {
     /// The epoch of the last record in another broker's log, if that broker reports it.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
-    /// All epochs of another broker's log. The list is empty if that broker has none, or is too old to report them.
-    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>>;
+    /// The range and the epochs of another broker's log.
+    fn log_history(&self, broker: Target<'_>) -> Call<LogHistory>;
 
     /// The ranges of another broker's log that it skips as corrupt.
     fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;

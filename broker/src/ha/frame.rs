@@ -419,22 +419,24 @@ fn get_text(bytes: &mut &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// Decodes the epochs of a log; `None` unless their numbers rise and their offsets do not fall.
+/// Whether a log can have these epochs: their numbers rise, their offsets do not fall, and a store keeps so many.
+pub(crate) fn is_epoch_history(epochs: &[Epoch]) -> bool {
+    epochs.len() <= MOST_EPOCHS
+        && epochs.is_sorted_by(|earlier, later| {
+            earlier.number < later.number && earlier.start <= later.start
+        })
+}
+
 fn get_epochs(mut bytes: &[u8]) -> Option<Vec<Epoch>> {
     let mut epochs: Vec<Epoch> = Vec::new();
     while bytes.has_remaining() {
-        let epoch = Epoch {
+        epochs.push(Epoch {
             number: bytes.try_get_i64().ok()?,
             start: PhysicalOffset(bytes.try_get_i64().ok()?),
             mark: bytes.try_get_u64().ok()?,
-        };
-        let follows = |last: &Epoch| last.number < epoch.number && last.start <= epoch.start;
-        if epochs.len() == MOST_EPOCHS || !epochs.last().is_none_or(follows) {
-            return None;
-        }
-        epochs.push(epoch);
+        });
     }
-    Some(epochs)
+    is_epoch_history(&epochs).then_some(epochs)
 }
 
 #[cfg(test)]

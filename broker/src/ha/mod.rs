@@ -79,6 +79,7 @@ use crate::state::{DelayQueue, GroupTable, OffsetTable, TopicTable};
 use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
+pub(crate) use frame::is_epoch_history;
 pub(crate) use machine_health::MachineFault;
 pub(crate) use master::{Master, MasterAddresses};
 pub(crate) use promotion::CATCH_UP_TIMEOUT;

@@ -16,7 +16,7 @@ use minimq_store::internal::{
 };
 use minimq_store::{PhysicalOffset, Store, StoreError, common_point};
 
-use crate::base::{MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
+use crate::base::{LogHistory, MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::log::damage::awaiting_repair_message;
 use crate::log::records::read_bytes;
@@ -253,13 +253,16 @@ impl<'a> RepairSources<'a> {
         address: &str,
         part: &Range<i64>,
     ) -> Result<Option<Patch>, PeerError> {
-        let remote_range = self.peers.log_range(Target::new(address, TIMEOUT)).await?;
-        let start = part.start.max(remote_range.start);
-        let end = part.end.min(remote_range.end).min(start + MAX_REPAIR_LEN);
+        let remote = self
+            .peers
+            .log_history(Target::new(address, TIMEOUT))
+            .await?;
+        let start = part.start.max(remote.range.start);
+        let end = part.end.min(remote.range.end).min(start + MAX_REPAIR_LEN);
         if end <= start {
             return Ok(None);
         }
-        let end = end.min(self.common_end(address, part, &remote_range).await?);
+        let end = end.min(self.common_end(address, part, &remote).await?);
         if end <= start {
             return Ok(None);
         }
@@ -280,12 +283,11 @@ impl<'a> RepairSources<'a> {
     }
 
     /// The offset below which `part` is safe to copy from a member, because its log has not diverged from the local one.
-    /// `remote_range` is the range of the member's log.
     async fn common_end(
         &self,
         address: &str,
         part: &Range<i64>,
-        remote_range: &Range<i64>,
+        remote: &LogHistory,
     ) -> Result<i64, PeerError> {
         let log = self.store.log();
         let local_end = log.max_offset();
@@ -297,16 +299,14 @@ impl<'a> RepairSources<'a> {
                 |distance| may_block(|| next_intact_record(log, part.end + distance)).ok();
             let records = PROBE_DISTANCES.into_iter().filter_map(record_after);
             let probes = records.map(head_at).collect();
-            if self.has_equal_range(address, probes, remote_range).await? {
+            if self.has_equal_range(address, probes, &remote.range).await? {
                 return Ok(part.end);
             }
         }
         // The logs may diverge within the part, where only their epochs can show it. The local epochs say nothing about
         // records beyond the local end.
         if part.end <= local_end.get() {
-            let member = Target::new(address, TIMEOUT);
-            let remote_epochs = self.peers.epoch_history(member).await?;
-            let remote_log = (&remote_epochs[..], PhysicalOffset(remote_range.end));
+            let remote_log = (&remote.epochs[..], PhysicalOffset(remote.range.end));
             if let Some(point) = common_point((&epochs_of(self.store), local_end), remote_log) {
                 return Ok(point.get());
             }
@@ -317,7 +317,7 @@ impl<'a> RepairSources<'a> {
         let head = head_at(part.start);
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
         let probes = before.into_iter().chain([head, rest]).collect();
-        let is_same_log = self.has_equal_range(address, probes, remote_range).await?;
+        let is_same_log = self.has_equal_range(address, probes, &remote.range).await?;
         Ok(if is_same_log { part.end } else { part.start })
     }
 

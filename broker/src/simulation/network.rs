@@ -30,12 +30,11 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_remoting::internal::{NameServers, client_in_memory, serve_in_memory};
 use minimq_remoting::{Client, ClientConfig, Credentials};
-use minimq_store::Epoch;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
 use crate::base::{
-    Call, HeartbeatAnswer, HeartbeatExtras, LogStream, MasterTable, PeerError, Peers,
+    Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MasterTable, PeerError, Peers,
     RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
@@ -361,6 +360,10 @@ impl SimulatedPeers {
     }
 }
 
+fn log_range_of(broker: &Broker) -> Range<i64> {
+    broker.store.log().min_offset().get().max(0)..broker.log.end()
+}
+
 impl Peers for SimulatedPeers {
     fn has_catalog(&self, _: Target<'_>, _: &str) -> Call<bool> {
         self.ask_name_servers(|network| network.leader.has_catalog())
@@ -540,9 +543,7 @@ impl Peers for SimulatedPeers {
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
-        ready_call(
-            broker.map(|broker| broker.store.log().min_offset().get().max(0)..broker.log.end()),
-        )
+        ready_call(broker.map(|broker| log_range_of(&broker)))
     }
 
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
@@ -553,9 +554,12 @@ impl Peers for SimulatedPeers {
         }))
     }
 
-    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>> {
+    fn log_history(&self, broker: Target<'_>) -> Call<LogHistory> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
-        ready_call(broker.map(|broker| epochs_of(&broker.store)))
+        ready_call(broker.map(|broker| LogHistory {
+            range: log_range_of(&broker),
+            epochs: epochs_of(&broker.store),
+        }))
     }
 
     fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {

@@ -1,7 +1,9 @@
-//! The form in which a broker reports all epochs (terms of masters) of its log to another member of its set: a JSON
+//! The form in which a broker reports all epochs of its log to another member of its set: a JSON
 //! array with one `[number, start, mark]` for each epoch.
 
 use minimq_store::{Epoch, PhysicalOffset};
+
+use crate::ha::is_epoch_history;
 
 /// The key of the epochs in the answer to `GET_BROKER_RUNTIME_INFO`. There may be a thousand of them, so the answer has
 /// this key only if the request has a field of the same name.
@@ -14,12 +16,46 @@ pub(crate) fn encode(epochs: &[Epoch]) -> String {
     serde_json::Value::from_iter(rows).to_string()
 }
 
-pub(super) fn decode(text: &str) -> serde_json::Result<Vec<Epoch>> {
-    let rows: Vec<(i64, i64, u64)> = serde_json::from_str(text)?;
+/// `None` if the text is malformed, or no log can have these epochs.
+pub(super) fn decode(text: &str) -> Option<Vec<Epoch>> {
+    let rows: Vec<(i64, i64, u64)> = serde_json::from_str(text).ok()?;
     let epoch = |(number, start, mark)| Epoch {
         number,
         start: PhysicalOffset(start),
         mark,
     };
-    Ok(rows.into_iter().map(epoch).collect())
+    let epochs = Vec::from_iter(rows.into_iter().map(epoch));
+    is_epoch_history(&epochs).then_some(epochs)
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_store::MOST_EPOCHS;
+
+    use super::*;
+
+    fn rising(count: usize) -> Vec<Epoch> {
+        let epoch = |number| Epoch {
+            number,
+            start: PhysicalOffset(number / 2),
+            mark: u64::MAX,
+        };
+        (1..=count as i64).map(epoch).collect()
+    }
+
+    #[test]
+    fn only_epochs_that_a_log_can_have_are_decoded() {
+        for epochs in [rising(0), rising(MOST_EPOCHS)] {
+            assert_eq!(decode(&encode(&epochs)), Some(epochs));
+        }
+        assert_eq!(decode(&encode(&rising(MOST_EPOCHS + 1))), None);
+        for text in [
+            "[[2,0,7],[1,9,7]]",
+            "[[1,0,7],[1,9,7]]",
+            "[[1,9,7],[2,0,7]]",
+            "[[1]]",
+        ] {
+            assert_eq!(decode(text), None, "{text}");
+        }
+    }
 }

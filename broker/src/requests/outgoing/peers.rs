@@ -39,11 +39,10 @@ use minimq_protocol::internal::{
 };
 use minimq_remoting::Client;
 use minimq_remoting::internal::{NameServers, local_address};
-use minimq_store::Epoch;
 use tokio::net::TcpStream;
 
 use crate::base::{
-    Call, HeartbeatAnswer, HeartbeatExtras, LogStream, MasterTable, PeerError, Peers,
+    Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MasterTable, PeerError, Peers,
     RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
@@ -135,6 +134,21 @@ fn malformed_answer(why: impl std::fmt::Display) -> PeerError {
         code: response::SUCCESS,
         remark: why.to_string(),
     }
+}
+
+/// Reads the answer to `GET_BROKER_RUNTIME_INFO`.
+fn runtime_table(answer: Command) -> Result<BTreeMap<String, String>, PeerError> {
+    let stats = KvTable::from_json(&answer.body).map_err(malformed_answer)?;
+    Ok(stats.table)
+}
+
+fn log_range_in(stats: &BTreeMap<String, String>) -> Result<Range<i64>, PeerError> {
+    let offset = |key: &str| {
+        let offset = stats.get(key).and_then(|text| text.parse::<i64>().ok());
+        offset.ok_or_else(|| malformed_answer("its answer has no offsets of its log"))
+    };
+    // A log without any file begins at -1.
+    Ok(offset("commitLogMinOffset")?.max(0)..offset("commitLogMaxOffset")?)
 }
 
 impl Peers for RemotePeers {
@@ -394,14 +408,8 @@ impl Peers for RemotePeers {
     }
 
     fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>> {
-        self.call(
-            broker,
-            Command::request(request::GET_BROKER_RUNTIME_INFO),
-            |answer| {
-                let stats = KvTable::from_json(&answer.body);
-                Ok(stats.map_err(malformed_answer)?.table)
-            },
-        )
+        let request = Command::request(request::GET_BROKER_RUNTIME_INFO);
+        self.call(broker, request, runtime_table)
     }
 
     fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes> {
@@ -437,15 +445,7 @@ impl Peers for RemotePeers {
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
         let stats = self.runtime_info(broker);
-        Box::pin(async move {
-            let stats = stats.await?;
-            let offset = |key: &str| {
-                let offset = stats.get(key).and_then(|text| text.parse::<i64>().ok());
-                offset.ok_or_else(|| malformed_answer("its answer has no offsets of its log"))
-            };
-            // A log without any file begins at -1.
-            Ok(offset("commitLogMinOffset")?.max(0)..offset("commitLogMaxOffset")?)
-        })
+        Box::pin(async move { log_range_in(&stats.await?) })
     }
 
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
@@ -458,15 +458,18 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn epoch_history(&self, broker: Target<'_>) -> Call<Vec<Epoch>> {
+    fn log_history(&self, broker: Target<'_>) -> Call<LogHistory> {
         let request =
             Command::request(request::GET_BROKER_RUNTIME_INFO).with_ext(epoch_history::KEY, "true");
         self.call(broker, request, |answer| {
-            let stats = KvTable::from_json(&answer.body).map_err(malformed_answer)?;
-            match stats.table.get(epoch_history::KEY) {
-                Some(text) => epoch_history::decode(text).map_err(malformed_answer),
-                None => Ok(Vec::new()),
-            }
+            let stats = runtime_table(answer)?;
+            let epochs = stats
+                .get(epoch_history::KEY)
+                .map_or(Some(Vec::new()), |text| epoch_history::decode(text));
+            Ok(LogHistory {
+                range: log_range_in(&stats)?,
+                epochs: epochs.ok_or_else(|| malformed_answer("its answer has invalid epochs"))?,
+            })
         })
     }
 
