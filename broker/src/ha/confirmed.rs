@@ -18,10 +18,10 @@ use minimq_store::{Epoch, PhysicalOffset};
 
 use crate::config::BrokerRole;
 
-use super::Replication;
 use super::copy::CopyError;
 use super::follow::record_start;
 use super::frame::MasterLog;
+use super::{Replication, epochs_of};
 
 /// What a slave may truncate to follow one master. The default is for a RocketMQ master, which confirms nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,9 +106,7 @@ impl Replication {
         let uses_elections = self.role.uses_elections();
         let slave = SlaveState {
             confirmed: internal::confirmed(&self.store),
-            epoch: log_store
-                .epochs()
-                .and_then(|epoch_state| newest(&epoch_state.epochs)),
+            epoch: newest(&epochs_of(&self.store)),
             uses_elections,
             master_may_continue_alone: !uses_elections
                 && self.config.get().store.min_in_sync_replicas <= 1

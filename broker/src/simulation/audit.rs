@@ -13,6 +13,7 @@ use minimq_protocol::properties::{name as property, priority_of};
 use minimq_store::PhysicalOffset;
 use minimq_store::commit_log::scanner::LogScanner;
 
+use crate::ha::epochs_of;
 use crate::log::records::read_bytes;
 use crate::services::Broker;
 use crate::simulation::journal_records::changes_in;
@@ -246,9 +247,8 @@ impl Audit {
             self.compare_queue_ends(host);
             super::low_watermarks::check_queues(host.broker());
             let actual = render_tables(journal.tables());
-            let epochs = host.broker().store.log_store().epochs();
-            let epochs = epochs.into_iter().flat_map(|state| state.epochs);
-            let epoch = epochs
+            let epoch = epochs_of(&host.broker().store)
+                .into_iter()
                 .rev()
                 .find(|epoch| epoch.start <= PhysicalOffset(at))
                 .map(|epoch| epoch.mark);

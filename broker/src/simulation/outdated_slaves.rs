@@ -46,8 +46,11 @@ impl Fixture {
     }
 
     fn wait_until_slave_serves(&mut self) {
-        let serves = (0..100).any(|_| self.call_slave(pull(0)) == Some(response::SUCCESS));
-        assert!(serves, "the slave never serves its messages");
+        self.0.poll_until_done(0, |world| {
+            let call = start_call(world, pull(0));
+            (world.tick_until_finished(call).unwrap() != Some(response::SUCCESS))
+                .then(|| "the slave does not serve its messages".to_owned())
+        });
     }
 
     /// Separates the slave from its master for longer than the slave forwards requests.
@@ -60,19 +63,19 @@ impl Fixture {
         });
     }
 
-    /// Starts a request at the slave. The task returns the response code, or `None` if the connection was closed.
-    fn start_call(&mut self, request: Command) -> JoinHandle<Option<i32>> {
-        let client = self.0.connect(0, SLAVE);
-        self.0.runtime.spawn(async move {
-            let answer = client.await.unwrap().call(request).await;
-            Some(answer.0?.code)
-        })
-    }
-
     fn call_slave(&mut self, request: Command) -> Option<i32> {
-        let call = self.start_call(request);
+        let call = start_call(&mut self.0, request);
         self.0.tick_until_finished(call).unwrap()
     }
+}
+
+/// Starts a request at the slave. The task returns the response code, or `None` if the connection was closed.
+fn start_call(world: &mut World, request: Command) -> JoinHandle<Option<i32>> {
+    let client = world.connect(0, SLAVE);
+    world.runtime.spawn(async move {
+        let answer = client.await.unwrap().call(request).await;
+        Some(answer.0?.code)
+    })
 }
 
 fn pull(offset: i64) -> Command {
@@ -149,7 +152,8 @@ fn a_long_poll_gets_no_message_of_a_deleted_topic_from_a_slave_that_catches_up()
                 .await
                 .ok()
         });
-        let poll = fixture.start_call(pull(fixture.queue_end(SLAVE)));
+        let at_end = pull(fixture.queue_end(SLAVE));
+        let poll = start_call(&mut fixture.0, at_end);
         fixture.0.poll_until_done(0, |world| {
             let held = &world.sets[0].hosts[SLAVE].broker().held;
             held.is_empty().then(|| "the poll is not held".to_owned())

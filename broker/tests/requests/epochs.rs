@@ -28,6 +28,19 @@ pub(super) async fn trouble(slave: &Harness, words: &[&str]) {
     .await;
 }
 
+/// Sends messages of this letter until the log has a second file.
+async fn fill_first_file(master: &Harness, letter: &str) {
+    for _ in 0..8 {
+        master.send("T", &[], &letter.repeat(9_000)).await;
+    }
+    master.broker.settle().await;
+}
+
+fn delete_oldest_file(member: &Harness) {
+    let log = member.broker.store.log();
+    log.delete_oldest_file().unwrap().unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
     let (_server, name_server) = NameServer::default().start();
@@ -86,13 +99,7 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
     let (in_body, in_flag) = (1_000, 19);
     for (is_own_first_file, byte) in [(false, in_body), (true, in_flag)] {
         let deleting = if is_own_first_file { &slave } else { &master };
-        deleting
-            .broker
-            .store
-            .log()
-            .delete_oldest_file()
-            .unwrap()
-            .unwrap();
+        delete_oldest_file(deleting);
         let path = slave.folder.path().join(&second_file);
         let sound = std::fs::read(&path).unwrap()[byte];
         let damage = |_: &std::path::Path| {
@@ -115,10 +122,7 @@ async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_w
 async fn a_new_slave_begins_anew_if_its_master_has_deleted_the_file_that_it_had_no_room_for() {
     let (_server, name_server) = NameServer::default().start();
     let master = Harness::start(&[FILES, &name_server]).await;
-    for _ in 0..8 {
-        master.send("T", &[], &"x".repeat(9_000)).await;
-    }
-    master.broker.settle().await;
+    fill_first_file(&master, "x").await;
     let disk = Arc::new(SimulatedDisk::new());
     disk.set_capacity(Some(60_000));
     let mut environment = Environment::default();
@@ -127,8 +131,7 @@ async fn a_new_slave_begins_anew_if_its_master_has_deleted_the_file_that_it_had_
     let slave = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &keys).await;
     trouble(&slave, &["no next commit-log file"]).await;
 
-    let log = master.broker.store.log();
-    log.delete_oldest_file().unwrap().unwrap();
+    delete_oldest_file(&master);
     let begins_anew = slave.broker.start_again.cancelled();
     tokio::time::timeout(TIMEOUT, begins_anew).await.unwrap();
     disk.set_capacity(None);
@@ -142,24 +145,12 @@ async fn a_new_slave_begins_anew_if_its_master_has_deleted_the_file_that_it_had_
 async fn a_slave_without_epochs_keeps_its_log_and_says_why_if_its_master_has_deleted_their_common_part()
  {
     let (_server, name_server) = NameServer::default().start();
-    let fill_first_file = async |master: &Harness, letter: &str| {
-        for _ in 0..8 {
-            master.send("T", &[], &letter.repeat(9_000)).await;
-        }
-        master.broker.settle().await;
-    };
     let old = Harness::start(&[FILES]).await;
     old.send("T", &[], "both have it").await;
     let master = Harness::start_in(old.copy_of_store(), &[FILES, &name_server]).await;
     fill_first_file(&old, "x").await;
     fill_first_file(&master, "y").await;
-    master
-        .broker
-        .store
-        .log()
-        .delete_oldest_file()
-        .unwrap()
-        .unwrap();
+    delete_oldest_file(&master);
 
     let old_end = end(&old);
     let slave = old.restart_as(&[SLAVE[0], SLAVE[1], &name_server]).await;

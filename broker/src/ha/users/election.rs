@@ -12,8 +12,8 @@
 use std::sync::atomic::Ordering;
 
 use crate::base::may_block;
-use crate::ha::Replication;
 use crate::ha::role::CommittedSetState;
+use crate::ha::{Replication, epochs_of};
 
 /// The epoch (term) of a set's first master.
 const FIRST_EPOCH: i64 = 1;
@@ -64,11 +64,7 @@ impl Replication {
         let users = self.users.as_ref().filter(|_| self.is_new_slave())?;
         // An earlier release saved no revision of the users, so a long-standing member with an empty log can look new.
         // Master epochs recorded in its store show that it already belongs to the set.
-        let has_epochs = self
-            .store
-            .log_store()
-            .epochs()
-            .is_some_and(|epoch_state| !epoch_state.epochs.is_empty());
+        let has_epochs = !epochs_of(&self.store).is_empty();
         let configured = self.config.get().users.configured_users().ok()?;
         (!has_epochs && configured.are_unchanged_in(&users.active())).then(|| {
             format!(
