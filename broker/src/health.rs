@@ -183,7 +183,9 @@ impl Broker {
             return match gate.check_replica() {
                 Err(AppendError::Refused(why)) => refused(NotReady, &why),
                 Err(error) => refused(NotReady, &error),
-                Ok(()) => self.replication_problem(),
+                Ok(()) => self
+                    .replication_problem()
+                    .map(|problem| self.with_effect_on_consumers(problem)),
             };
         }
         if let Err(error) = gate.check() {
@@ -210,6 +212,14 @@ impl Broker {
             );
             Problem::new(NotReady, Kind::Sends, reason)
         })
+    }
+
+    /// Adds to the reason why this slave does not replicate that consumers get nothing here, if that is so.
+    fn with_effect_on_consumers(&self, mut problem: Problem) -> Problem {
+        if self.log.has_yet_to_catch_up() {
+            problem.reason += ". It serves no consumers until it has caught up with a master";
+        }
+        problem
     }
 
     /// Why this slave is not replicating from a master. `None` if it is.

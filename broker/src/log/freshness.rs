@@ -1,8 +1,10 @@
-//! Tracks whether a slave of an elected master has caught up, so that consumers never see it in an old state.
+//! Tracks whether a slave of an elected master has caught up, so that it serves no consumers until then.
 //!
 //! A member may start with a store of any age, and then passes through its master's history. Meanwhile it can have the
 //! messages and offsets of a topic that was since deleted and created again. A consumer would take such an offset to
 //! the master, and skip messages of the new topic.
+//!
+//! A slave that has caught up and then loses its master still serves its copy, however old that becomes.
 
 use super::Log;
 

@@ -63,6 +63,13 @@ impl Fixture {
         });
     }
 
+    fn slave_reports_that_it_serves_nobody(&self) -> bool {
+        let _runtime = self.0.runtime.enter();
+        let health = self.0.sets[0].hosts[SLAVE].broker().check_health();
+        let mut reasons = health.problems.iter().map(|problem| &problem.reason);
+        reasons.any(|reason| reason.contains("serves no consumers"))
+    }
+
     fn call_slave(&mut self, request: Command) -> Option<i32> {
         let call = start_call(&mut self.0, request);
         self.0.tick_until_finished(call).unwrap()
@@ -110,6 +117,7 @@ fn assert_answer_after_restart(world: World, request: Command, expected: Option<
     slave.start();
     fixture.cut_off_slave();
     assert_eq!(fixture.call_slave(request), expected);
+    assert!(fixture.slave_reports_that_it_serves_nobody());
     fixture.0.network.get().heal();
     fixture.wait_until_slave_serves();
 }
@@ -135,6 +143,7 @@ fn a_slave_that_had_caught_up_serves_consumers_without_its_master() {
         fixture.cut_off_slave();
         assert_eq!(fixture.call_slave(pull(0)), Some(response::SUCCESS));
         assert!(fixture.call_slave(query_offset()).is_some());
+        assert!(!fixture.slave_reports_that_it_serves_nobody());
     });
 }
 
