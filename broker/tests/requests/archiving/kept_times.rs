@@ -278,3 +278,21 @@ async fn a_backup_keeps_the_default_time_under_a_lower_key() {
         broker.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exactly_the_topics_with_a_reserve_time_are_listed_with_their_hours() {
+    let broker = Harness::start(&[]).await;
+    for (topic, attributes) in [
+        ("B", "+reserve.time=2"),
+        ("A", "+reserve.time=1"),
+        ("Plain", "+message.type=NORMAL"),
+        ("Unset", "+reserve.time=3"),
+        ("Unset", "-reserve.time"),
+    ] {
+        done(&broker, set_topic(topic, attributes)).await;
+    }
+    let topics = status(&broker).await.topics;
+    let listed = Vec::from_iter(topics.iter().map(|topic| (&*topic.topic, topic.hours)));
+    assert_eq!(listed, [("A", 1), ("B", 2)]);
+    broker.stop().await;
+}
