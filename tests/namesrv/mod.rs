@@ -12,3 +12,4 @@ mod harness;
 mod program;
 mod replay;
 mod soak;
+mod successors;

@@ -417,7 +417,7 @@ impl Follower<'_> {
         }
         let start = start?;
         // Broker 0 stands in the routes under its master's configured id. A last registration of that broker as a slave
-        // may have displaced it there.
+        // may have displaced it there, and a name server of 0.1.6 or earlier does not undo that.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }

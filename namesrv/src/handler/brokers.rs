@@ -88,6 +88,9 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
+        if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
+            registry.restore_displaced_slave(header.broker_name, header.broker_addr);
+        }
         // The fingerprint lets clients tell apart brokers that have had the same name and address.
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);

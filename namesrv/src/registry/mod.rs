@@ -90,6 +90,16 @@ struct LiveAddress {
     version: DataVersion,
     connection: u64,
     ha_server_addr: Arc<str>,
+    /// The id of its last registration. Another address may have taken that id since.
+    id: i64,
+    displaced: Option<DisplacedSlave>,
+}
+
+/// The slave whose id another address has taken.
+#[derive(Debug, Clone)]
+struct DisplacedSlave {
+    id: i64,
+    addr: Arc<str>,
 }
 
 impl Registry {

@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{DataVersion, TopicConfig};
 
-use super::{Broker, Change, LiveAddress, MASTER_ID, Members, Queues, Registry, Route, TopicQueue};
+use super::{
+    Broker, Change, DisplacedSlave, LiveAddress, MASTER_ID, Members, Queues, Registry, Route,
+    TopicQueue,
+};
 
 /// How many topic names a [`Change::Topics`] contains.
 const MAX_LOGGED_NAMES: usize = 10;
@@ -187,6 +190,10 @@ impl Registry {
                 to: addr.clone(),
             });
         }
+        let displaced = previous_addr
+            .filter(|previous| id != MASTER_ID && *previous != addr)
+            .map(|addr| DisplacedSlave { id, addr })
+            .or_else(|| self.live.get(&addr)?.displaced.clone());
         let is_new_address = self.set_live(
             &addr,
             LiveAddress {
@@ -194,6 +201,8 @@ impl Registry {
                 version: registration.version_to_store(known_version),
                 connection: registration.connection,
                 ha_server_addr: registration.ha_server_addr.into(),
+                id,
+                displaced,
             },
         );
         if is_new_address {
@@ -226,6 +235,29 @@ impl Registry {
             master_addr,
             changes,
         })
+    }
+
+    /// Gives a slave its id back, if the elected master at `master_addr` took that id while it was a slave itself.
+    ///
+    /// Broker 0 of an elected set follows under its master's configured id. It may learn of the election before that
+    /// master, whose last registration as a slave then displaces it.
+    pub(crate) fn restore_displaced_slave(&mut self, set: &str, master_addr: &str) {
+        let master = self.live.get_mut(master_addr);
+        let Some(slave) = master.and_then(|master| master.displaced.take()) else {
+            return;
+        };
+        let Some(broker) = self.view.directory().brokers.get(set).cloned() else {
+            return;
+        };
+        if self
+            .live
+            .get(&slave.addr)
+            .is_some_and(|live| live.id == slave.id)
+        {
+            let mut members = (*broker.members()).clone();
+            members.addrs.entry(slave.id).or_insert(slave.addr);
+            self.publish(&broker, members);
+        }
     }
 
     fn validate(&self, registration: &Registration<'_>) -> Result<(), Refused> {
