@@ -12,6 +12,9 @@ use super::map::{
 };
 use super::setting::{Kind, Setting};
 
+/// The room that each proposal of a split change may give to the change's preconditions.
+const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
+
 /// All entries of one version of a catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
@@ -62,28 +65,49 @@ impl Content {
 
     /// Builds the proposals for `edits`: none if they change nothing, and more than one only if they exceed the size
     /// limit.
+    ///
+    /// Each proposal has all preconditions, unless they take more than a quarter of it or one large entry leaves them no
+    /// room. Too many preconditions are spread over the proposals like the other edits.
     pub fn proposals(&self, edits: Edits) -> Vec<Proposal> {
         let is_unchanged = |key: &String, value: &Option<Opaque>| {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
         };
+        let revision_of =
+            |key: &String| self.entries.get(key).map_or(ABSENT, |entry| entry.revision);
+        let mut repeated = Proposal::default();
+        let conditions = edits
+            .values
+            .iter()
+            .filter(|(key, value)| is_unchanged(key, value));
+        repeated
+            .expect
+            .extend(conditions.map(|(key, _)| (key.clone(), revision_of(key))));
+        if repeated.bytes() > MAX_REPEATED_CONDITION_BYTES {
+            repeated.expect.clear();
+        }
+        let repeated_bytes = repeated.bytes();
         let mut proposals: Vec<Proposal> = Vec::new();
         // The bytes left in the last proposal. 0 makes the first edit start one.
         let mut room = 0;
         for (key, value) in edits.values {
-            let expected_revision = self
-                .entries
-                .get(&key)
-                .map_or(ABSENT, |entry| entry.revision);
+            if repeated.expect.contains_key(&key) {
+                continue;
+            }
+            let expected_revision = revision_of(&key);
             // An edit that changes nothing sends no value, and only requires the entry's revision to stay the same.
             let is_condition = is_unchanged(&key, &value);
             let value = value.filter(|_| !is_condition).map(|value| value.0);
             let bytes = entry_bytes(&key, value.as_deref().unwrap_or_default());
             if bytes > room {
-                proposals.push(Proposal {
+                let mut proposal = Proposal {
                     is_urgent: edits.is_urgent,
                     ..Proposal::new(&self.version.id)
-                });
-                room = MAX_COMMAND_BYTES;
+                };
+                if bytes + repeated_bytes <= MAX_COMMAND_BYTES {
+                    proposal.expect.clone_from(&repeated.expect);
+                }
+                proposals.push(proposal);
+                room = MAX_COMMAND_BYTES - repeated_bytes;
             }
             room = room.saturating_sub(bytes);
             match proposals.last_mut() {
@@ -146,5 +170,46 @@ impl Edits {
     /// Removes an entry, if there is one.
     pub fn remove(&mut self, kind: Kind, name: &str) {
         self.values.insert(kind.key(name), None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The proposals that create `topics` entries of `bytes` each, on the condition that `sets` entries stay absent.
+    fn proposals(sets: usize, topics: usize, bytes: usize) -> Vec<Proposal> {
+        let conditions = (0..sets).map(|set| (format!("set/{set}"), None));
+        let value = Some(Opaque("x".repeat(bytes)));
+        let changes = (0..topics).map(|topic| (format!("topic/{topic}"), value.clone()));
+        let proposals = Content::default().proposals(Edits {
+            values: conditions.chain(changes).collect(),
+            ..Edits::default()
+        });
+        assert!(
+            proposals
+                .iter()
+                .all(|proposal| proposal.bytes() <= MAX_COMMAND_BYTES)
+        );
+        let written = proposals.iter().map(|proposal| proposal.set.len());
+        assert_eq!(written.sum::<usize>(), topics);
+        proposals
+    }
+
+    #[test]
+    fn a_precondition_guards_every_proposal_of_a_split_change() {
+        let proposals = proposals(1, 200, 1_000);
+        assert!(proposals.len() > 1);
+        for proposal in proposals {
+            assert_eq!(proposal.expect.get("set/0"), Some(&ABSENT));
+        }
+    }
+
+    #[test]
+    fn preconditions_make_no_proposal_too_large_and_none_by_themselves() {
+        assert!(proposals(1, 0, 0).is_empty());
+        assert!(proposals(10_000, 200, 1_000).len() < 10);
+        let largest = MAX_COMMAND_BYTES - entry_bytes("topic/0", "");
+        assert_eq!(proposals(1, 2, largest).len(), 2);
     }
 }
