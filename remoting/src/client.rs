@@ -193,7 +193,12 @@ impl Client {
         match tokio::time::timeout_at(deadline, Box::pin(self.connect(addr))).await {
             Ok(connection) => {
                 let left = deadline.saturating_duration_since(Instant::now());
-                connection?.call(request, left).await
+                let mut outcome = connection?.call(request, left).await;
+                // Report the caller's limit: connecting may have left the request next to nothing of it.
+                if let Err(CallError::Timeout { timeout: limit, .. }) = &mut outcome {
+                    *limit = timeout;
+                }
+                outcome
             }
             Err(_) => Err(self
                 .inner

@@ -4,6 +4,7 @@ mod allocations;
 mod client;
 mod common;
 mod descriptors;
+mod first_call;
 mod hostile;
 mod limits;
 mod server;
