@@ -28,14 +28,18 @@ pub(super) fn merge_shared(findings: Vec<Finding>) -> Vec<Finding> {
             .iter_mut()
             .find(|existing| existing.kind == finding.kind && existing.reason == finding.reason)
         {
-            // This server is already the last one listed.
-            Some(existing) if existing.subject.ends_with(&finding.subject) => {}
+            Some(existing) if is_listed_last(&finding.subject, &existing.subject) => {}
             Some(existing) => existing.subject += &format!(", {}", finding.subject),
             None => merged.push(finding),
         }
     }
     merged.extend(others);
     merged
+}
+
+fn is_listed_last(subject: &str, list: &str) -> bool {
+    list.strip_suffix(subject)
+        .is_some_and(|before| before.is_empty() || before.ends_with(", "))
 }
 
 /// Whether a node is *lost*: it is down, although the `--peers` option or its broker set (a master and its slaves)
@@ -75,5 +79,25 @@ pub(super) fn is_symptom(state: &ClusterState, set: &BrokerSet, problem: &Proble
             is_halted_by_lost_nodes(state, set)
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Severity, finding};
+    use super::*;
+
+    #[test]
+    fn a_merged_finding_names_a_server_whose_name_ends_that_of_another() {
+        let servers = [
+            "110.0.0.1:9876",
+            "110.0.0.1:9876",
+            "10.0.0.1:9876",
+            "10.0.0.1:9876",
+        ];
+        let at = |server| finding(Severity::Error, KIND_UNHEALTHY, server, "full", "make room");
+        let merged = merge_shared(servers.map(at).into());
+        let subjects = Vec::from_iter(merged.iter().map(|finding| &finding.subject));
+        assert_eq!(subjects, ["110.0.0.1:9876, 10.0.0.1:9876"]);
     }
 }
