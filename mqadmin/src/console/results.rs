@@ -81,7 +81,7 @@ pub(super) fn dry_run_result(requests: &[PlannedRequest]) -> Markup {
             html! { code { (dry_run::name(request.code)) } }
         })
         .text("Content", |request| {
-            html! { code { @for (name, value) in &request.fields { (name) "=" (value) " " } (request.body) } }
+            html! { code { @for (name, value) in &request.fields { (name) "=" (dry_run::masked(name, value)) " " } (dry_run::masked_body(&request.body)) } }
         });
     let details = html! {
         p {
@@ -108,6 +108,21 @@ mod tests {
             .into_string();
         assert!(
             page.contains("Only partly done.") && page.contains("on one disk only"),
+            "{page}"
+        );
+    }
+
+    #[test]
+    fn a_dry_run_shows_no_secrets() {
+        let page = dry_run_result(&[PlannedRequest {
+            addr: "broker".to_owned(),
+            code: 25,
+            fields: vec![("secretKey".to_owned(), "s3cret".to_owned())],
+            body: "traceOn=true\ntls.server.keyPassword=s3cret".to_owned(),
+        }])
+        .into_string();
+        assert!(
+            page.contains("traceOn=true") && !page.contains("s3cret"),
             "{page}"
         );
     }

@@ -88,7 +88,7 @@ fn fields_and_body_text(request: &PlannedRequest) -> String {
 }
 
 /// Hides secrets.
-fn masked<'v>(key: &str, value: &'v str) -> &'v str {
+pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
     match key {
         "secretKey" | "tls.server.keyPassword" => "***",
         _ => value,
@@ -96,7 +96,7 @@ fn masked<'v>(key: &str, value: &'v str) -> &'v str {
 }
 
 /// Hides secrets in a body with lines `key=value`.
-fn masked_body(body: &str) -> String {
+pub(crate) fn masked_body(body: &str) -> String {
     let line = |line: &str| match line.split_once('=') {
         Some((key, value)) => format!("{key}={}", masked(key, value)),
         None => line.to_owned(),
