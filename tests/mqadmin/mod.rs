@@ -39,6 +39,7 @@ mod layers;
 mod locating;
 mod masks;
 mod messages;
+mod monitoring;
 mod name_servers;
 mod nouns;
 mod offline;

@@ -15,7 +15,7 @@ pub(crate) fn is_unsupported_request(error: &Error) -> bool {
 /// Whether the error may mean that the broker does not support the request. Use this only for requests that every
 /// account is allowed to send. A broker that does not know a request code requires admin rights for it, so other
 /// accounts get "access denied" instead of "not supported".
-pub(super) fn may_be_unsupported(error: &Error) -> bool {
+pub(crate) fn may_be_unsupported(error: &Error) -> bool {
     is_unsupported_request(error) || is_denied(error)
 }
 

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use minimq_client::Error;
 use serde_json::json;
 
 use crate::commands::shared::repeat::after_rounds;
@@ -13,6 +12,7 @@ use crate::failure::Failure;
 use crate::options::values::{rounds, within};
 use crate::output::report::{Colour, Report, warn};
 use crate::output::text;
+use crate::queries::answers::may_be_unsupported;
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
@@ -95,10 +95,15 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
             cx.admin.mixed_subscriptions(&master.addr)
         })
         .await;
-    for answer in subscription_mismatches
-        .into_iter()
-        .filter_map(Result::<_, Error>::ok)
-    {
+    for (master, answer) in masters.iter().zip(subscription_mismatches) {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) if may_be_unsupported(&error) => continue,
+            Err(error) => {
+                failures.push(cx.reach.describe(&master.addr, &error.into()));
+                continue;
+            }
+        };
         for (group, members) in answer.groups {
             let ids: Vec<String> = members.into_iter().map(|member| member.client_id).collect();
             let text = format!(
