@@ -37,6 +37,7 @@ mod large_cluster;
 mod large_modules;
 mod layers;
 mod locating;
+mod long_passphrase;
 mod masks;
 mod messages;
 mod monitoring;

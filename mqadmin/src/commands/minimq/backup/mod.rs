@@ -18,12 +18,14 @@ use super::message_files::read_whole;
 use crate::failure::Failure;
 use crate::options::times::Moment;
 use crate::options::values::refuse_without;
+use crate::output::report::warn;
 use crate::syntax::command::{CommandSpec, Run};
 
 /// Maximum number of parts (ranges of the commit log) in transfer at once. This bounds memory use.
 const MAX_CONCURRENT_PARTS: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
-const MAX_PASSPHRASE_BYTES: u64 = 4096;
+/// Only this much of a passphrase file counts. Existing backups depend on the number.
+const MAX_PASSPHRASE_BYTES: usize = 4096;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -90,9 +92,7 @@ fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
         return Ok(None);
     }
     let text = match &args.passphrase_file {
-        Some(path) => minimq_common::user_text::read(&read_whole(path, MAX_PASSPHRASE_BYTES)?)
-            .map_err(|error| Failure::Usage(format!("{path}: {error}")))?
-            .into_owned(),
+        Some(path) => read_passphrase_file(path)?,
         None => std::env::var(PASSPHRASE_VARIABLE).map_err(|_| {
             Failure::Usage(format!(
                 "--users needs a passphrase: set {PASSPHRASE_VARIABLE}, or give --passphrase-file"
@@ -100,6 +100,19 @@ fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
         })?,
     };
     Passphrase::new(&text).map(Some)
+}
+
+fn read_passphrase_file(path: &str) -> Result<String, Failure> {
+    let mut bytes = read_whole(path, MAX_PASSPHRASE_BYTES as u64 + 1)?;
+    if bytes.len() > MAX_PASSPHRASE_BYTES {
+        bytes.truncate(MAX_PASSPHRASE_BYTES);
+        warn(&format!(
+            "warning: only the first {MAX_PASSPHRASE_BYTES} bytes of {path} are the passphrase"
+        ));
+    }
+    let text = minimq_common::user_text::read(&bytes)
+        .map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
+    Ok(text.into_owned())
 }
 
 fn progress_bar(bytes: i64) -> ProgressBar {
