@@ -14,6 +14,7 @@ mod damaged_journal;
 mod demo;
 mod filtersrv;
 mod first_hour;
+mod four_name_servers;
 mod kit;
 mod kit_layers;
 mod layers;

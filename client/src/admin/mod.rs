@@ -2,7 +2,8 @@
 //! file has one family of requests.
 //!
 //! Methods with a parameter `addr` send the request to that broker or name server; the others choose the server
-//! themselves. Names of topics and groups are used unchanged, without the client's namespace.
+//! themselves. Names of topics and groups are used unchanged, without the client's namespace. Only
+//! [`Admin::waiting_messages`] adds it.
 
 mod access;
 pub(crate) mod catalog;

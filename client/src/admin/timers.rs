@@ -13,6 +13,8 @@ use crate::timers::recall_request;
 impl Admin {
     /// Lists the first `max` waiting messages of a topic across all its masters, sorted by due time. With `key`, lists
     /// only messages with that key or id.
+    ///
+    /// Unlike the other methods of `Admin`, it adds the client's namespace to a `topic` that lacks it.
     pub async fn waiting_messages(
         &self,
         topic: &str,
