@@ -509,9 +509,10 @@ fn bad_pointers_are_answered_and_never_trap() {
         65_535,
         i64::from(i32::MAX),
     ];
+    let mut calls = Vec::new();
     for at in far {
         for length in [8, i64::from(i32::MAX), -1, i64::from(i32::MIN)] {
-            for (function, arguments) in [
+            calls.extend([
                 ("property", vec![at, length, 64, 8]),
                 ("property", vec![0, 6, at, length]),
                 ("property_i64", vec![at, length, 64]),
@@ -521,11 +522,31 @@ fn bad_pointers_are_answered_and_never_trap() {
                 ("body", vec![0, at, length]),
                 ("body", vec![-1, 64, 8]),
                 ("number", vec![0, at]),
-            ] {
-                let answer = answer_of(function, &constants(&arguments), b"", &m);
-                assert_eq!(answer, -2, "{function} {arguments:?}");
-            }
+            ]);
         }
+    }
+    calls.sort();
+    calls.dedup();
+    // One module for each function, because compiling takes far longer than running. It fails with the number of the
+    // first call that has another answer.
+    for calls in calls.chunk_by(|one, other| one.0 == other.0) {
+        let function = calls[0].0;
+        let checks = (1..).zip(calls).map(|(number, (_, arguments))| {
+            format!(
+                "(if (i32.ne (call ${function} {}) (i32.const -2)) (then (return (i32.const -{number}))))",
+                constants(arguments)
+            )
+        });
+        let form = format!("(param {}) (result i32)", "i32 ".repeat(calls[0].1.len()));
+        // The name of the property, "colour", is at 0.
+        let code = format!(
+            "(i64.store (i32.const 0) (i64.const {})) {} i32.const 1",
+            i64::from_le_bytes(*b"colour\0\0"),
+            String::from_iter(checks)
+        );
+        let text = module(&[(function, &form)], &code);
+        let filter = engine().compile(text.as_bytes()).unwrap();
+        assert_eq!(verdict(&filter, &m), Ok(true), "{calls:?}");
     }
 }
 

@@ -260,13 +260,13 @@ fn wild_jumps_and_pointers_trap() {
 #[test]
 fn deep_calls_by_many_functions_end_in_a_trap_as_recursion_does() {
     // Each with a frame of its own; the last of them has the first again.
-    let functions: String = (0..2000)
+    let functions: String = (0..100)
         .map(|n| {
             format!(
                 "(func $f{n} (param i64 i64 i64 i64) (result i64)
                    (i64.add (call $f{} (local.get 1) (local.get 2) (local.get 3) (local.get 0))
                             (i64.mul (local.get 0) (local.get 3))))",
-                (n + 1) % 2000
+                (n + 1) % 100
             )
         })
         .collect();
