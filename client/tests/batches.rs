@@ -12,8 +12,8 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageResponse;
 use minimq_protocol::properties::Properties;
 
-use crate::support::WAIT;
 use crate::support::fake::{Fake, Reply};
+use crate::support::{WAIT, timing_out};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
@@ -291,22 +291,13 @@ async fn senders_wait_while_too_much_waits() {
         ..NEVER
     };
     let builder = client.producer("crowded").batching(two).max_in_flight(1);
-    let producer = builder
-        .timeout(Duration::from_secs(1))
-        .retries(0)
-        .build()
-        .await
-        .unwrap();
+    let patience = Duration::from_secs(10);
+    let producer = builder.timeout(patience).retries(0).build().await.unwrap();
     // Two are in flight, four wait in batches, one waits for room.
-    let errors: Vec<_> = loop {
-        let before = sizes(&fake).len();
-        let messages: Vec<_> = (0..7).map(|n| message(&n.to_string())).collect();
-        let sent = send(&producer, messages).await;
-        // On a busy machine a later batch may begin so late that it is not due together with the first. Then try again.
-        if sizes(&fake).len() == before + 1 {
-            break sent.into_iter().map(Result::unwrap_err).collect();
-        }
-    };
+    let messages: Vec<_> = (0..7).map(|n| message(&n.to_string())).collect();
+    let sent = timing_out(patience, || fake.waiting() == 1, send(&producer, messages)).await;
+    assert_eq!(sizes(&fake), [2]);
+    let errors = Vec::from_iter(sent.into_iter().map(Result::unwrap_err));
     assert!(
         errors[..2]
             .iter()

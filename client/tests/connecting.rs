@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::support::applications::{reading, writing};
 use crate::support::fake::{Fake, Reply};
-use crate::support::{Cluster, Seen, WAIT};
+use crate::support::{Cluster, Seen, WAIT, timing_out};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signed_requests_are_served_and_others_are_not() {
@@ -112,14 +112,16 @@ async fn connecting_ends_at_the_connect_timeout() {
     assert!(error.is_retryable() && error.never_sent());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn concurrent_requests_for_a_route_wait_once_for_a_silent_name_server() {
     let fake = Fake::start("broker-a").await;
     let builder = fake.client_builder();
-    let client = fake.client_of(builder.request_timeout(Duration::from_millis(200)));
+    let patience = Duration::from_secs(10);
+    let client = fake.client_of(builder.request_timeout(patience));
     let producer = client.await.producer("waiting").build().await.unwrap();
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Wait);
-    let queues = join_all((0..8).map(|_| producer.queues("unknown"))).await;
+    let asking = join_all((0..8).map(|_| producer.queues("unknown")));
+    let queues = timing_out(patience, || fake.waiting() > 0, asking).await;
     assert!(queues.iter().all(Result::is_err), "{queues:?}");
     assert_eq!(fake.waiting(), 1);
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Usual);

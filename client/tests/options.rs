@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 
 use crate::support::applications::{reading, writing};
 use crate::support::fake::{Fake, Reply};
-use crate::support::{Seen, WAIT};
+use crate::support::{Seen, WAIT, timing_out};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(3600);
@@ -100,14 +100,14 @@ async fn routes_are_fetched_at_the_configured_interval() {
     ten(&fake, request::GET_ROUTEINFO_BY_TOPIC).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn requests_time_out_after_the_configured_time() {
     let fake = Fake::start("broker-a").await;
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Wait);
     let builder = fake.client_builder();
-    let time = Duration::from_millis(500);
-    let builder = builder.request_timeout(time);
-    let error = fake.client_of(builder).await.route(TOPIC).await;
+    let time = Duration::from_secs(10);
+    let client = fake.client_of(builder.request_timeout(time)).await;
+    let error = timing_out(time, || fake.waiting() > 0, client.route(TOPIC)).await;
     let error = error.unwrap_err();
     // The time limit includes connecting.
     let awaited = match &error {
@@ -117,20 +117,23 @@ async fn requests_time_out_after_the_configured_time() {
         } => *timeout,
         _ => panic!("{error}"),
     };
-    assert!(awaited <= time, "{error}");
+    assert!(time / 2 < awaited && awaited <= time, "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_lookup_that_the_deadline_cuts_short_hides_no_earlier_cause() {
     let fake = Fake::start("broker-a").await;
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| Reply::Wait);
-    let lookup_time = Duration::from_secs(2);
+    let lookup_time = Duration::from_secs(12);
     let client = fake
         .client_of(fake.client_builder().request_timeout(lookup_time))
         .await;
     let producer = client.producer("P").timeout(lookup_time * 3 / 2);
     let producer = producer.build().await.unwrap();
-    let error = producer.send(Message::new(TOPIC, "x")).await.unwrap_err();
+    let send = producer.send(Message::new(TOPIC, "x"));
+    let send = timing_out(lookup_time, || fake.waiting() > 0, send);
+    let sent = timing_out(lookup_time / 2, || fake.waiting() > 1, send).await;
+    let error = sent.unwrap_err();
     let Error::SendFailed { source, .. } = &error else {
         panic!("{error}");
     };

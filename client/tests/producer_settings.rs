@@ -9,11 +9,13 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::Properties;
 
-use crate::support::WAIT;
 use crate::support::fake::{Fake, Reply};
+use crate::support::{WAIT, timing_out};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
+/// A time limit that tests reach by moving the clock. Two of them pass before a silent connection is closed.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 async fn start() -> (Fake, Client) {
     let fake = Fake::start("broker-a").await;
@@ -54,7 +56,7 @@ async fn attempts(
     )
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_send_that_times_out_is_attempted_again() {
     let (fake, client) = start().await;
     let mut first = true;
@@ -67,8 +69,9 @@ async fn a_send_that_times_out_is_attempted_again() {
     let producer = client
         .producer("patient")
         .timeout(LONG)
-        .attempt_timeout(Duration::from_secs(1));
-    let (sent, count) = attempts(&fake, producer).await;
+        .attempt_timeout(PATIENCE);
+    let (sent, count) =
+        timing_out(PATIENCE, || fake.waiting() == 1, attempts(&fake, producer)).await;
     assert_eq!((sent.unwrap(), count), (SendStatus::Stored, 2));
     let keys: BTreeSet<_> = sends(&fake)
         .iter()
@@ -77,8 +80,8 @@ async fn a_send_that_times_out_is_attempted_again() {
     assert_eq!(keys.len(), 1, "the same message: {keys:?}");
     // Without this setting one attempt may take all the time.
     fake.script(request::SEND_MESSAGE_V2, |_| Reply::Wait);
-    let short = client.producer("short").timeout(Duration::from_millis(100));
-    let (sent, count) = attempts(&fake, short).await;
+    let short = client.producer("short").timeout(PATIENCE);
+    let (sent, count) = timing_out(PATIENCE, || fake.waiting() == 2, attempts(&fake, short)).await;
     let error = sent.unwrap_err();
     assert!(
         matches!(&error, Error::SendFailed { attempts: 1, brokers, .. } if brokers == "broker-a"),

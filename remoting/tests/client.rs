@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::common::*;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn echo(body: &'static str) -> Command {
     Command::request(ECHO).with_body(body)
@@ -258,7 +258,7 @@ async fn closing_fails_all_waiting_calls_at_once() {
             .map(|_| client.connection(&addr).unwrap_or(connection.clone()))
             .map(|connection| {
                 connection
-                    .start_call(Command::request(HOLD), TIMEOUT)
+                    .start_call(Command::request(HOLD), Duration::from_secs(3600))
                     .unwrap()
             })
             .collect();
@@ -273,9 +273,9 @@ async fn closing_fails_all_waiting_calls_at_once() {
                 .for_each(|c| c.close(CloseReason::Requested("test")));
         }
         for call in calls {
-            let outcome = tokio::time::timeout(Duration::from_secs(5), call)
+            let outcome = tokio::time::timeout(TIMEOUT, call)
                 .await
-                .expect("at once");
+                .expect("long before its own timeout");
             assert!(
                 matches!(outcome, Err(CallError::Send(SendError::Closed { .. }))),
                 "{outcome:?}"

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::Limits;
 use minimq_testkit::alone;
-use minimq_testkit::wait::until_async;
+use minimq_testkit::wait::{DEFAULT_TIMEOUT, until_async};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -55,7 +55,7 @@ impl Honest {
         self.1 += 1;
         let request = request(ECHO, self.1, b"honest");
         let call = self.0.call(&request);
-        let answer = tokio::time::timeout(Duration::from_secs(5), call)
+        let answer = tokio::time::timeout(DEFAULT_TIMEOUT.0, call)
             .await
             .expect("served all the time");
         assert_eq!(answer.body, "honest");

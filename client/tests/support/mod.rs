@@ -233,6 +233,28 @@ pub async fn ends<T>(call: impl Future<Output = T>) -> T {
         .expect("the call ends")
 }
 
+/// Moves tokio's clock forward, by which the client measures its time limits. The test needs a runtime with one thread.
+pub async fn let_pass(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+/// Runs `call`, and lets `time` pass once `is_stuck` holds. So a test can give a time limit that no busy machine
+/// reaches, and need not wait for it.
+pub async fn timing_out<T>(
+    time: Duration,
+    is_stuck: impl Fn() -> bool,
+    call: impl Future<Output = T>,
+) -> T {
+    let passing = async {
+        WAIT.until_async("the call is stuck", async || is_stuck())
+            .await;
+        let_pass(time).await;
+    };
+    tokio::join!(call, passing).0
+}
+
 /// Counts deliveries by body.
 #[derive(Clone, Default)]
 pub struct Seen(Arc<Mutex<BTreeMap<String, usize>>>);
