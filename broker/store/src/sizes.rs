@@ -98,21 +98,21 @@ pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option
     Ok(longest.filter(|longest| (1..size).contains(longest)))
 }
 
+/// Whether no file is longer than `size`, and every file starts at a multiple of it. Files may be shorter, because a
+/// crash can leave a short file.
+fn fits(size: u64, files: &[(i64, u64)]) -> bool {
+    files
+        .iter()
+        .all(|(base, len)| *len <= size && base.unsigned_abs().is_multiple_of(size))
+}
+
 /// The commit log's file size: the configured size if it fits the existing files, otherwise the longest file's length
 /// if that fits. If neither fits, the configured size.
-///
-/// A size fits if no file is longer and every file starts at a multiple of it. Files may be shorter, because a crash
-/// can leave a short file.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let files = log_files(config, disk)?;
-    let fits_all_files = |size: u64| {
-        let fits =
-            |(base, len): &(i64, u64)| *len <= size && base.unsigned_abs().is_multiple_of(size);
-        files.iter().all(fits)
-    };
     let longest = files.iter().map(|(_, len)| *len).max().unwrap_or(0);
     let configured = config.mapped_file_size_commit_log;
-    Ok(if fits_all_files(configured) || !fits_all_files(longest) {
+    Ok(if fits(configured, &files) || !fits(longest, &files) {
         configured
     } else {
         longest
@@ -121,12 +121,15 @@ fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreErro
 
 /// The file size of the consume queues in `folder`: the configured size if any file has it or there are no files,
 /// otherwise the longest file's length.
+///
+/// Recovery erases the end of a file by shortening it for a moment, and a crash can leave it so. The length of a single
+/// file therefore counts only if the configured size does not fit.
 fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u64, StoreError> {
     let folders = |path: &Path| -> Result<_, StoreError> {
         let entries = list(disk, path)?.into_iter();
         Ok(entries.filter(|entry| entry.is_folder))
     };
-    let mut longest = 0;
+    let mut files = Vec::new();
     for topic in folders(folder)? {
         let topic = folder.join(topic.name);
         for queue in folders(&topic)? {
@@ -134,11 +137,17 @@ fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u6
                 if file.len == configured {
                     return Ok(configured);
                 }
-                longest = longest.max(file.len);
+                files.extend(base_of(&file.name).map(|base| (base, file.len)));
             }
         }
     }
-    Ok(if longest == 0 { configured } else { longest })
+    let longest = files.iter().map(|(_, len)| *len).max().unwrap_or(0);
+    let is_single = files.iter().filter(|(_, len)| *len == longest).count() == 1;
+    Ok(if longest == 0 || is_single && fits(configured, &files) {
+        configured
+    } else {
+        longest
+    })
 }
 
 /// The key index's `(hash slots, entries)` per file: the configured numbers if any file has the matching length,

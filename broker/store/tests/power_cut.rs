@@ -835,20 +835,42 @@ fn the_entries_of_a_truncated_log_do_not_come_back_after_a_power_cut() {
     }
 }
 
-#[test]
-fn entries_that_a_killed_start_has_erased_do_not_come_back_either() {
-    // The start is killed before each of its changes to the disk in turn.
+/// Kills a start that truncates before each of its changes to the disk in turn. `check` gets the store after the next start.
+fn after_each_killed_truncation(setup: Setup, check: impl Fn(&mut World)) {
     for changes in 0.. {
-        let mut world = world_that_is_about_to_truncate(Setup::PLAIN);
+        let mut world = world_that_is_about_to_truncate(setup);
         world.disk.fail_power_before(changes);
         let has_started = world.try_open().is_ok();
         // The disk keeps what is not synced, as it does after a kill.
         world.disk.heal();
         world.open();
         world.check();
-        world.happen(&Event::Cut(Kept::NOTHING));
+        check(&mut world);
         if has_started {
             return;
         }
+    }
+}
+
+#[test]
+fn entries_that_a_killed_start_has_erased_do_not_come_back_either() {
+    after_each_killed_truncation(Setup::PLAIN, |world| {
+        world.happen(&Event::Cut(Kept::NOTHING))
+    });
+}
+
+#[test]
+fn a_file_that_a_killed_start_has_left_short_does_not_set_the_size_of_files() {
+    for ext in [false, true] {
+        let setup = Setup {
+            ext,
+            ..Setup::PLAIN
+        };
+        after_each_killed_truncation(setup, |world| {
+            world.store().flush_queues().unwrap();
+            let file = "/s/consumequeue/TopicA/0/00000000000000000000";
+            let content = world.disk.content(file.as_ref()).unwrap();
+            assert_eq!(content.len() as u64, setup.queue_file);
+        });
     }
 }
