@@ -189,10 +189,11 @@ impl ChainCheck {
         *read_bytes += heads.len() as u64 * SLOT_LEN;
         // A slot may also point to an entry that was added after the check started.
         let added_since_start = self.header.next_entry..self.file.header().next_entry;
-        let is_intact = heads
-            .iter()
-            .zip(slots.iter())
-            .all(|(head, slot)| slot == head || added_since_start.contains(slot));
+        let is_intact = slots.starts_with(heads)
+            || heads
+                .iter()
+                .zip(slots.iter())
+                .all(|(head, slot)| slot == head || added_since_start.contains(slot));
         Ok(if is_intact {
             ChainStatus::IntactSoFar
         } else {

@@ -11,6 +11,9 @@ use crate::io::DiskFile;
 
 /// Number of slots in a page.
 pub(super) const SLOTS_PER_PAGE: usize = 1024;
+/// Most pages of a small store are empty. They skip the conversion of each slot, which takes a second for each file in
+/// a build without optimisation.
+const EMPTY_PAGE: [u8; SLOTS_PER_PAGE * SLOT_LEN as usize] = [0; _];
 
 #[derive(Debug)]
 struct Page {
@@ -113,7 +116,11 @@ impl Slots {
                     // The last page may reach beyond the slots.
                     let used = (self.geometry.slots as usize - number * SLOTS_PER_PAGE)
                         .min(SLOTS_PER_PAGE);
-                    bytes.extend(page.slots[..used].iter().flat_map(|s| s.to_be_bytes()));
+                    if *page.slots == [0; SLOTS_PER_PAGE] {
+                        bytes.extend_from_slice(&EMPTY_PAGE[..used * SLOT_LEN as usize]);
+                    } else {
+                        bytes.extend(page.slots[..used].iter().flat_map(|s| s.to_be_bytes()));
+                    }
                 }
                 None if !bytes.is_empty() => {
                     file.write_all_at(
@@ -143,11 +150,13 @@ impl Slots {
 }
 
 fn read_page(file: &dyn DiskFile, at: u64) -> io::Result<Page> {
-    let mut bytes = [0; SLOTS_PER_PAGE * SLOT_LEN as usize];
+    let mut bytes = EMPTY_PAGE;
     file.read_at(&mut bytes, at)?;
     let mut slots = Box::new([0; SLOTS_PER_PAGE]);
-    for (slot, bytes) in slots.iter_mut().zip(bytes.as_chunks().0) {
-        *slot = u32::from_be_bytes(*bytes);
+    if bytes != EMPTY_PAGE {
+        for (slot, bytes) in slots.iter_mut().zip(bytes.as_chunks().0) {
+            *slot = u32::from_be_bytes(*bytes);
+        }
     }
     Ok(Page {
         slots,
