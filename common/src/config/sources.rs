@@ -100,7 +100,7 @@ impl Sources {
             value: security::mask_if_secret(key, value),
             expected,
         };
-        let known = known_variables::<T>();
+        let known = LazyCell::new(known_variables::<T>);
         let mut problems = Vec::new();
         let mut misplaced_settings = Vec::new();
         for word in &self.stray_arguments {
@@ -229,6 +229,11 @@ impl Sources {
         T::keys(&mut |key: &'static Key| {
             // The main name comes last, so that its variable overrides those of the aliases.
             for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
+                // Each start reads hundreds of keys several times, so spell only those that a variable may name.
+                let len = ENV_PREFIX.len() + name.len();
+                if !self.environment.iter().any(|(name, _)| name.len() == len) {
+                    continue;
+                }
                 let variable = environment_name(name);
                 if let Some((_, value)) =
                     self.environment.iter().find(|(name, _)| *name == variable)
