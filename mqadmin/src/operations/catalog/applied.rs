@@ -168,7 +168,10 @@ impl RevisionWaiter<'_> {
             if follows_catalog && revision(&report) >= self.target_revision {
                 return self.find_unapplied_entry(&report);
             }
-            if !follows_catalog || Instant::now() >= self.deadline {
+            // A slave learns of a new catalog a moment after its master, which has been found to follow it.
+            let will_follow = follows_catalog
+                || !report.is_master && report.standing == CatalogMembership::NoCatalog;
+            if !will_follow || Instant::now() >= self.deadline {
                 let reason = report
                     .trouble
                     .unwrap_or_else(|| "`mqadmin cluster status` shows its progress".to_owned());
