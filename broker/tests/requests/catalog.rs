@@ -18,7 +18,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TROUBLE;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::map::{Entry, Opaque, Read, Reason, Refusal, Version};
+use minimq_protocol::internal::catalog::map::{
+    Entry, Opaque, Read, Reason, Refusal, StatusQuery, Version,
+};
 use minimq_protocol::internal::catalog::sets::{
     CatalogMembership, Join, MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD,
 };
@@ -219,8 +221,9 @@ impl Site {
 
     async fn applied(&self, broker: &Harness) {
         until_async("the catalog's revision", async || {
+            let status = self.catalog.status(&StatusQuery::default()).await.unwrap();
             let report = report(broker).await;
-            report.is_caught_up && report.applied == Some(self.content().await.version)
+            report.is_caught_up && report.applied == status.version
         })
         .await;
     }

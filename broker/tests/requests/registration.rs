@@ -346,9 +346,8 @@ async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat
         (send_request("SECOND", &[], "x"), "SECOND"),
         (heartbeat, "%RETRY%G"),
     ] {
-        let patience = Duration::from_secs(2);
-        let answer = broker.client.call(&broker.addr, request, patience).await;
-        assert_eq!(answer.unwrap().code, 0);
+        // The registration at the name server that hangs would take ten minutes.
+        assert_eq!(broker.call(request).await.code, 0);
         assert_eq!(up.permission(topic), Some(6));
     }
     broker.stop().await;

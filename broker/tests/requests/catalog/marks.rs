@@ -128,6 +128,8 @@ async fn a_set_that_has_missed_a_dropped_mark_has_to_join() {
     let keys = Vec::from_iter((1..MAX_TOMBSTONES).map(|number| format!("mark/T{number}")));
     site.write(&Vec::from_iter(keys.iter().map(|key| (&**key, "{}"))))
         .await;
+    // A change waits only a few seconds for the master to apply those before it.
+    site.applied(&a).await;
     done(&a, mark("Last")).await;
     assert_eq!(site.value("mark/T").await, None);
     assert!(site.value("mark/T1").await.is_some());
