@@ -170,6 +170,7 @@ fn broken_compressed_registrations_are_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_hundred_thousand_topics_are_within_the_limits() {
     let mut wrapper = TopicConfigWrapper::default();
     for number in 0..100_000 {

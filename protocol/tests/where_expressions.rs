@@ -202,6 +202,7 @@ fn not_applies_to_the_whole_comparison() {
 
 /// A quadratic step would take hours on these bodies.
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn the_largest_bodies_are_read_whatever_their_shape() {
     let deep = "[".repeat(MAX_BODY_DEPTH - 1) + &"]".repeat(MAX_BODY_DEPTH - 1);
     for (start, piece, end) in [

@@ -481,6 +481,7 @@ fn many_queues_are_flushed_in_batches_and_all_are_recovered() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_batch_of_queues_is_on_disk_before_the_next_one_is_written() {
     let disk = SimulatedDisk::new();
     let queues = recovered_on(&disk);

@@ -229,6 +229,7 @@ async fn a_draining_set_gets_no_topic_and_a_paused_topic_keeps_its_placements() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 async fn many_topics_take_few_commands_and_records() {
     const TOPICS: usize = 10_000;
     let mut site = Site::new().await;

@@ -393,6 +393,7 @@ fn a_user_is_not_reported_as_deleted_with_an_account() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn users_and_their_entries_are_limited() {
     let acl = user_with(&["Custom Allow Pub Topic:a"], |_| {});
     let grant = |numbers: std::ops::Range<u32>, suffix: &str| {
@@ -432,6 +433,7 @@ fn users_and_their_entries_are_limited() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn rights_can_be_withdrawn_from_a_file_beyond_the_limit() {
     let folder = tempdir().unwrap();
     let acl = |decision: &str, numbers: std::ops::Range<u32>| {
