@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::{Command as Process, Stdio};
 use std::time::Duration;
 
-use minimq::{Cluster, Data};
+use minimq::Data;
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -68,7 +68,7 @@ async fn send_and_pull(client: &Client, broker: &str, topic: &str) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_cluster_works_and_stops_when_dropped() {
-    let cluster = Cluster::builder().brokers(2).start().await.unwrap();
+    let cluster = crate::cluster_builder().brokers(2).start().await.unwrap();
     let client = Client::new(ClientConfig::default()).unwrap();
     let brokers = cluster.brokers().to_vec();
     assert_eq!(brokers.len(), 2);
@@ -104,10 +104,14 @@ async fn messages_survive_a_restart_on_the_same_folder() {
     let outer = tempfile::tempdir().unwrap();
     let data = Data::Folder(outer.path().join("data"));
     let client = Client::new(ClientConfig::default()).unwrap();
-    let cluster = Cluster::builder().data(data.clone()).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .data(data.clone())
+        .start()
+        .await
+        .unwrap();
     send_and_pull(&client, &cluster.brokers()[0], "TopicOne").await;
     cluster.stop().await;
-    let cluster = Cluster::builder().data(data).start().await.unwrap();
+    let cluster = crate::cluster_builder().data(data).start().await.unwrap();
     let pull = PullMessageRequest {
         consumer_group: "CG",
         topic: "TopicOne",
@@ -128,7 +132,7 @@ async fn messages_survive_a_restart_on_the_same_folder() {
 
 #[tokio::test]
 async fn a_cluster_has_an_archive_in_its_data_folder() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = Client::new(ClientConfig::default()).unwrap();
     let topic = minimq_protocol::header::CreateTopicRequest {
         topic: "Long",
@@ -221,7 +225,7 @@ fn the_program_starts_slaves_and_prints_their_addresses() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
-    let builder = Cluster::builder().replicas(3).name_servers(3);
+    let builder = crate::cluster_builder().replicas(3).name_servers(3);
     let cluster = builder.filter_servers(0).start().await.unwrap();
     assert_eq!(cluster.name_server().split(';').count(), 3);
     assert_eq!((cluster.brokers().len(), cluster.slaves().len()), (1, 2));
@@ -283,7 +287,7 @@ async fn is_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &st
 async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_cluster() {
     let outer = tempfile::tempdir().unwrap();
     let builder = || {
-        let builder = Cluster::builder().replicas(2).filter_servers(0);
+        let builder = crate::cluster_builder().replicas(2).filter_servers(0);
         builder.data(Data::Folder(outer.path().join("data")))
     };
     let cluster = builder().start().await.unwrap();
@@ -383,7 +387,7 @@ fn any_port_is_taken_and_the_others_follow() {
 async fn a_cluster_on_all_addresses_advertises_a_reachable_one() {
     let own = minimq_remoting::address::own_ip();
     let all = "0.0.0.0".parse().unwrap();
-    let cluster = Cluster::builder().host(all).start().await.unwrap();
+    let cluster = crate::cluster_builder().host(all).start().await.unwrap();
     let client = Client::new(ClientConfig::default()).unwrap();
     let told = [cluster.brokers(), cluster.filter_servers()].concat();
     for address in told
@@ -401,7 +405,9 @@ async fn a_cluster_on_all_addresses_advertises_a_reachable_one() {
     assert!(info.contains(broker), "{info}");
     cluster.stop().await;
 
-    let named = Cluster::builder().host(all).set("brokerIP1", "localhost");
+    let named = crate::cluster_builder()
+        .host(all)
+        .set("brokerIP1", "localhost");
     let named = named.start().await.unwrap();
     assert!(named.brokers()[0].starts_with("localhost:"));
     assert!(named.filter_servers()[0].starts_with("localhost:"));

@@ -52,7 +52,11 @@ async fn accounts_close_name_servers_and_filter_servers_also_after_their_restart
         accounts.display()
     );
     std::fs::write(&file, keys).unwrap();
-    let cluster = Cluster::builder().config_file(file).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .config_file(file)
+        .start()
+        .await
+        .unwrap();
     let assert_closed = || {
         let delete = Command::request(request::DELETE_TOPIC_IN_NAMESRV).with_ext("topic", "T");
         assert!(
@@ -77,7 +81,7 @@ async fn accounts_close_name_servers_and_filter_servers_also_after_their_restart
 
 #[tokio::test(flavor = "multi_thread")]
 async fn users_close_the_filter_servers() {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .set("authenticationEnabled", "true")
         .set("authorizationEnabled", "true")
         .set(

@@ -45,7 +45,7 @@ async fn gets(consumer: &PullConsumer, bodies: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_role_comes_back_with_its_addresses_and_files() {
-    let builder = Cluster::builder().replicas(2);
+    let builder = crate::cluster_builder().replicas(2);
     let builder = builder.set("metricsExporterType", "PROM");
     let cluster = builder.start().await.unwrap();
     send(&cluster, "before").await.unwrap();
@@ -80,7 +80,7 @@ async fn each_role_comes_back_with_its_addresses_and_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_name_server_has_its_routes() {
-    let cluster = Cluster::builder().brokers(2).start().await.unwrap();
+    let cluster = crate::cluster_builder().brokers(2).start().await.unwrap();
     let broker = send(&cluster, "before").await.unwrap();
     cluster.restart_role(Role::NameServer(0)).await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
@@ -94,7 +94,7 @@ async fn a_restarted_name_server_has_its_routes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_with_a_filter_goes_on_after_restarts() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     send(&cluster, "before").await.unwrap();
     let client = Client::builder().name_servers(cluster.name_server());
     let client = client.route_refresh(Duration::from_millis(200));
@@ -113,7 +113,7 @@ async fn a_consumer_with_a_filter_goes_on_after_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_master_of_an_elected_set_is_replaced_and_returns_as_a_slave() {
-    let builder = Cluster::builder().replicas(3).name_servers(3);
+    let builder = crate::cluster_builder().replicas(3).name_servers(3);
     let cluster = builder.filter_servers(0).start().await.unwrap();
     let former = send(&cluster, "before").await.unwrap();
     assert_eq!(former, cluster.brokers()[0]);
@@ -144,7 +144,7 @@ async fn a_stopped_master_of_an_elected_set_is_replaced_and_returns_as_a_slave()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_that_is_missing_or_cannot_start_is_named() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     for (role, count) in [
         (Role::NameServer(1), 1),
         (Role::Broker(1), 1),

@@ -15,7 +15,7 @@ use minimq_testkit::wait::until;
 
 use crate::broker_process::{Wire, broker_command, start_broker};
 
-/// A start after a kill rewrites all slots of the index, which takes long in a debug build.
+/// Small files, because a start after a kill rewrites all slots of the index.
 const FILES: [&str; 2] = ["mappedFileSizeCommitLog=65536", "maxHashSlotNum=1000"];
 /// Where the checksum and the body of a journal record begin.
 const CRC_AT: usize = 8;
@@ -106,16 +106,26 @@ fn verify(store: &Path) -> Output {
 
 #[test]
 fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
+    assert_named_until_repaired(&[("Middle", 120)]);
+}
+
+#[test]
+#[ignore = "starts a broker fifty times; .ci/run runs it"]
+fn each_start_names_a_damaged_record_wherever_it_is_and_whichever_part_is_damaged() {
     // The last record is cut off by the first start. The first one is a part of the snapshot.
-    for (text, place) in [
-        ("Middle", 120),
+    assert_named_until_repaired(&[
         ("Middle", 5),
         // Only the seal covers its born time.
         ("Middle", 47),
         ("Last", 120),
         ("Last", 5),
         ("TBW102", 120),
-    ] {
+    ]);
+}
+
+/// Each case has a text in the record to damage, and the place of the damage in that record.
+fn assert_named_until_repaired(cases: &[(&str, usize)]) {
+    for &(text, place) in cases {
         let store = store();
         let store = store.path();
         let at = change_record(store, text, |record, _| record[place] ^= 1);
@@ -158,6 +168,7 @@ fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
     for has_message_behind in [true, false] {
         let store = store();

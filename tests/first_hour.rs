@@ -8,7 +8,6 @@ use std::process::{Child, Command as Process, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, PushConsumer, StartFrom};
 use minimq_testkit::alone;
 use minimq_testkit::wait::Within;
@@ -118,7 +117,7 @@ async fn subscribe(client: &Client, group: &str, topic: &str, filter: Filter) ->
 
 /// Makes a mistake that needs a cluster and a client. Returns the message.
 async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String> {
-    let builder = Cluster::builder().filter_servers(0);
+    let builder = crate::cluster_builder().filter_servers(0);
     let cluster = builder.set("autoCreateTopicEnable", "false");
     let cluster = cluster.start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
@@ -189,7 +188,7 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
 async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<String> {
     let at = |name: &str| folder.join(name).display().to_string();
     let data = minimq::Data::Folder(folder.join(format!("cluster-{id}")));
-    let cluster = Cluster::builder().data(data).filter_servers(0);
+    let cluster = crate::cluster_builder().data(data).filter_servers(0);
     let cluster = cluster.start().await.unwrap();
     let name_server = cluster.name_server().to_owned();
     let store = cluster.data().join("broker-a");
@@ -252,7 +251,7 @@ async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<St
 
 /// Subscribes with an invalid module.
 async fn subscribe_with_nonsense() -> String {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let broker = &cluster.brokers()[0];
     let topic = minimq_protocol::body::TopicConfig::new("T");

@@ -33,3 +33,9 @@ mod released_managed;
 mod replication;
 mod safe_start;
 mod whole;
+
+/// [`minimq::Cluster::builder`], once it is the calling test's turn to run servers.
+fn cluster_builder() -> minimq::ClusterBuilder {
+    minimq_testkit::turn::take();
+    minimq::Cluster::builder()
+}

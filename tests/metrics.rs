@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
-use minimq::{Cluster, ClusterBuilder, Role};
+use minimq::{ClusterBuilder, Role};
 use minimq_client::{Client, Filter, Message, Outcome, StartFrom, TransactionState};
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_test_servers::{LocalBroker, name_server};
@@ -206,7 +206,7 @@ fn expected() -> BTreeMap<String, Shape> {
 }
 
 fn cluster() -> ClusterBuilder {
-    Cluster::builder()
+    crate::cluster_builder()
         .set("metricsExporterType", "PROM")
         .set("messageDelayLevel", "1s")
 }
@@ -658,7 +658,7 @@ async fn series_beyond_the_limit_are_left_out_and_counted() {
 
 #[tokio::test]
 async fn without_the_key_nothing_is_served() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     assert!(cluster.metrics().is_empty());
 }
 

@@ -10,7 +10,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::request;
 use minimq_remoting::{Credentials, RequestSigner};
-use minimq_testkit::{Keys, Program, Signal, ports};
+use minimq_testkit::{Keys, Program, Signal, ports, turn};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -113,6 +113,9 @@ impl Setup {
     }
 
     pub(crate) fn start_without_catalog(self) -> TestCluster {
+        if self.slaves > 0 {
+            turn::take_double();
+        }
         let mut cluster = TestCluster {
             servers: BTreeMap::new(),
             name_servers: (0..self.name_servers)

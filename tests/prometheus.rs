@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, Outcome, Producer, StartFrom};
 use minimq_testkit::Program;
 use minimq_testkit::ports;
@@ -179,7 +178,7 @@ async fn prometheus_has_data_for_all_alerts_and_dashboards() {
     if !is_installed() {
         return;
     }
-    let cluster = Cluster::builder()
+    let cluster = crate::cluster_builder()
         .replicas(2)
         .set("metricsExporterType", "PROM")
         .set("maxMessageSize", &LARGEST.to_string());
@@ -226,7 +225,7 @@ async fn promtool_objects_only_to_names_that_rocketmq_has_fixed() {
     if !is_installed() {
         return;
     }
-    let cluster = Cluster::builder()
+    let cluster = crate::cluster_builder()
         .name_servers(3)
         .replicas(2)
         .set("metricsExporterType", "PROM");

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use minimq::Cluster;
 use minimq_client::{Client, Credentials, Filter, Message, Producer, StartFrom};
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::refusal::RefusalKind;
@@ -21,7 +20,7 @@ const KEEP_ALL: &str = r#"(module (memory (export "memory") 1) (func (export "mi
 
 /// A cluster whose topic `T` has this quota.
 async fn start(brokers: usize, quota: &str) -> (Lab, Client) {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .brokers(brokers)
         .filter_servers(0)
         .set("metricsExporterType", "PROM");
@@ -130,7 +129,7 @@ async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
     let file = folder.path().join("plain_acl.yml");
     let accounts = "globalWhiteRemoteAddresses: [127.0.0.1]\naccounts: [{accessKey: the-reader, secretKey: the-secret}]";
     std::fs::write(&file, accounts).unwrap();
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .set("aclEnable", "true")
         .set("aclFile", file.to_str().unwrap());
     let lab = Lab {

@@ -9,6 +9,7 @@
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
 //! | a disk that can be filled | [`Mount`] |
 //! | waiting for a condition | [`wait`] |
+//! | a limit on the tests that run servers at once | [`turn`] |
 //! | a port that stays free while its server is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
 //! | a test that lacks a required tool or privilege | [`skip`] |
@@ -28,6 +29,7 @@ pub mod ports;
 mod program;
 mod random;
 mod skip;
+pub mod turn;
 pub mod wait;
 
 pub use folder::folder_in_memory;

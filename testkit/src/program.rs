@@ -46,6 +46,7 @@ impl Program {
 
     /// As [`spawn`](Self::spawn), with the files `stdout.log` and `stderr.log` in this folder.
     pub fn spawn_in(mut command: Command, folder: &Path) -> Self {
+        crate::turn::take();
         let (stdout, stderr) = (folder.join("stdout.log"), folder.join("stderr.log"));
         command
             .stdin(Stdio::null())

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use minimq::Cluster;
 use serde_json::Value;
 
 use super::{Container, EVEN_LENGTH, ok};
@@ -108,8 +107,9 @@ fn run_all(examples: &[String], name_servers: &str, broker: &str) -> Vec<Run> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs hundreds of commands; .ci/run runs it"]
 async fn every_command_ends_as_it_does_with_the_inner_addresses() {
-    let builder = Cluster::builder().brokers(2).catalog();
+    let builder = crate::cluster_builder().brokers(2).catalog();
     let (container, twin) = tokio::join!(Container::start(builder.clone()), builder.start());
     let (twin, examples) = (twin.unwrap(), examples());
     let (name_server, broker) = (twin.name_server(), &twin.brokers()[0]);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use minimq::Cluster;
 use minimq_client::{
     Client, Delivery, Filter, Message, OrderedOutcome, StartFrom, TransactionState,
 };
@@ -116,7 +115,7 @@ pub(crate) async fn use_everything(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_works_with_two_sets_behind_one_port() {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .brokers(2)
         .set("transactionTimeOut", "100")
         .set("transactionCheckInterval", "200");

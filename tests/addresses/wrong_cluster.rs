@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use minimq::Cluster;
 use minimq_client::internal::WRONG_BROKER;
 use minimq_client::{Client, Message, Producer};
 use minimq_protocol::Command;
@@ -16,7 +15,7 @@ use crate::mqadmin::support::WAIT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_route_that_leads_into_another_cluster_is_refused() {
-    let start = async || Cluster::builder().start().await.unwrap();
+    let start = async || crate::cluster_builder().start().await.unwrap();
     let clusters = tokio::join!(start(), start());
     let (first, second) = (clusters.0.name_server(), clusters.1.name_server());
     for cluster in [first, second] {
@@ -134,7 +133,11 @@ impl Service for Follower {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_of_another_cluster_is_not_asked() {
-    let other = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let other = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let follower = Arc::new(Follower(other.name_server().to_owned()));
     let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
     let follower = Server::bind(config, follower).unwrap().spawn();

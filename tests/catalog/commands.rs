@@ -188,7 +188,7 @@ fn sets_that_serve_without_a_change_are_named() {
 
     cluster.ok("topic create Shrunk --queues 2");
     send_one(&cluster, "Shrunk", "broker-b");
-    cluster.ok("consume Shrunk -g reader --max 1");
+    cluster.ok("consume Shrunk -g reader --max 1 --idle 60");
     cluster.ok("sendMessage -t Shrunk -p unread -b broker-b -i 1");
     assert_says(
         &cluster.fails("topic alter Shrunk --queues 1", 3),

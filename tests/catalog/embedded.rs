@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command as Process;
 
-use minimq::{Cluster, ClusterBuilder, Data, Role};
+use minimq::{ClusterBuilder, Data, Role};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::map::{Reason, Refusal};
@@ -17,7 +17,7 @@ use crate::mqadmin::support::{Lab, WAIT, finish, register_ghost, runtime, tool};
 use crate::processes::{Account, BROKERS, OPERATOR};
 
 fn in_folder(folder: &Path) -> ClusterBuilder {
-    Cluster::builder()
+    crate::cluster_builder()
         .filter_servers(0)
         .without_proxy()
         .data(Data::Folder(folder.join("data")))

@@ -142,6 +142,7 @@ fn an_expression_reaches_a_returning_set_and_a_new_one() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn an_elected_slave_applies_the_current_filters() {
     let mut cluster = Setup::sets("ab")
         .elections()

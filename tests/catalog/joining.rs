@@ -214,6 +214,7 @@ fn changes_during_init_reach_the_catalog() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     let mut cluster = Setup::sets("ab").three_name_servers().users().start();
     cluster.ok("topic create Orders --set send.rate=100");
@@ -362,6 +363,7 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn an_adoption_by_a_restored_store_revives_no_user_and_deletes_no_topic() {
     let mut cluster = Setup::sets("a").users().start();
     let broker = cluster.define_broker("b", 0);

@@ -479,6 +479,7 @@ fn a_master_that_cannot_write_revokes_a_user() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_backup_has_no_password_and_revives_no_user() {
     let mut cluster = Setup::sets("ab").users().keys(["logLevel=trace"]).start();
     populate(&cluster);

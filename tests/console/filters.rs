@@ -14,7 +14,7 @@ const ONE: &str = "/filter?group=picky&topic=Orders";
 
 /// The filter of `picky` has kept 3 orders, dropped 7, and failed on one. It has logged markup.
 async fn filtered() -> (Console, Client, Cluster) {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let producer = client.producer("sellers").build().await.unwrap();
     for number in -1..10 {
@@ -66,7 +66,7 @@ async fn versions_attachments_failures_and_log_lines_are_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_page_of_a_message_says_what_the_filter_of_each_group_does_with_it() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let producer = client.producer("sellers").build().await.unwrap();
     let page_of = async |body: &'static str| {

@@ -1,6 +1,5 @@
 //! The search, the live tail, and the ways to read a message.
 
-use minimq::Cluster;
 use minimq_client::{Client, Filter, Message, StartFrom};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -65,7 +64,7 @@ async fn messages_are_found_by_text_tag_sql_and_period() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_search_shows_its_progress_stops_at_its_limit_and_goes_on() {
-    let (_cluster, client, console) = small(Cluster::builder()).await;
+    let (_cluster, client, console) = small(crate::cluster_builder()).await;
     let messages = (0..50).map(|n| Message::new("Orders", format!("<{n}>")));
     send(&client, &console, messages.collect()).await;
     let finish = async |target: &str| {
@@ -92,7 +91,7 @@ async fn a_long_search_shows_its_progress_stops_at_its_limit_and_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_live_tail_reloads_itself_with_its_selection_even_after_an_error() {
-    let (_cluster, client, console) = small(Cluster::builder()).await;
+    let (_cluster, client, console) = small(crate::cluster_builder()).await;
     let tail = "/tail?topic=Orders&tag=A";
     let early = console.page(tail).await;
     assert!(
@@ -113,7 +112,7 @@ async fn the_live_tail_reloads_itself_with_its_selection_even_after_an_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_body_is_shown_as_json_text_or_hex_and_downloaded_whole() {
-    let (_cluster, client, console) = small(Cluster::builder()).await;
+    let (_cluster, client, console) = small(crate::cluster_builder()).await;
     let bytes = Vec::from_iter((0..=255u8).cycle().take(100_000));
     let messages = vec![
         Message::new("Orders", r#"{"z":1.10,"a":"<b>"}"#),

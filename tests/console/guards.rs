@@ -2,13 +2,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use minimq::Cluster;
 
 use super::scene::{Console, form, token, tool};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_sites_and_foreign_host_names_change_nothing() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let console = Console::start(cluster.name_server(), &[]);
     let fields = [
         ("topic", "Taken"),
@@ -85,7 +84,7 @@ async fn with_access_control_the_console_requires_and_uses_the_account() {
     let rules =
         "accounts:\n- accessKey: operator\n  secretKey: secret-of-operator\n  admin: true\n";
     std::fs::write(&file, rules).unwrap();
-    let cluster = Cluster::builder()
+    let cluster = crate::cluster_builder()
         .set("aclEnable", "true")
         .set("aclFile", &file.display().to_string());
     let cluster = cluster.start().await.unwrap();
@@ -140,7 +139,11 @@ async fn with_access_control_the_console_requires_and_uses_the_account() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forms_are_taken_from_the_proxy_whatever_it_writes_into_host() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let options = [
         "--proxyName",
         "mq.example",

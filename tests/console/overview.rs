@@ -85,7 +85,11 @@ async fn the_first_page_has_the_totals_all_roles_and_the_age_of_its_sample() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_fell_behind_after_the_last_sample_is_shown() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let console = Console::sampling_every(3600, cluster.name_server(), &[]);
     console.says("/", "sample was taken").await;
@@ -105,7 +109,7 @@ async fn a_group_that_fell_behind_after_the_last_sample_is_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_broker_is_missed_and_leaves_a_gap_in_the_plots() {
-    let (cluster, client, console) = small(Cluster::builder().brokers(2)).await;
+    let (cluster, client, console) = small(crate::cluster_builder().brokers(2)).await;
     fall_behind(&cluster, &client).await;
     console.says("/", "Lag of all groups, peak 3").await;
     cluster.stop_role(Role::Broker(0)).await.unwrap();
@@ -139,7 +143,7 @@ async fn a_stopped_broker_is_missed_and_leaves_a_gap_in_the_plots() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_was_removed_on_purpose_can_be_forgotten() {
-    let (cluster, _client, console) = small(Cluster::builder().brokers(2)).await;
+    let (cluster, _client, console) = small(crate::cluster_builder().brokers(2)).await;
     console.says("/", "sample was taken").await;
     cluster.stop_role(Role::Broker(1)).await.unwrap();
     console.says("/", "no reading lag unknown").await;
@@ -154,7 +158,7 @@ async fn a_broker_that_was_removed_on_purpose_can_be_forgotten() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_a_master_is_unreachable_totals_are_lower_bounds_and_actions_are_partly_done() {
-    let (cluster, client, console) = small(Cluster::builder()).await;
+    let (cluster, client, console) = small(crate::cluster_builder()).await;
     let _ghost = away(&cluster, "Other").await;
     fall_behind(&cluster, &client).await;
     console.says("/", "Lag at least 3 in 1 group").await;
@@ -169,7 +173,7 @@ async fn while_a_master_is_unreachable_totals_are_lower_bounds_and_actions_are_p
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_only_the_diagnosis_finds_is_on_the_first_page_until_an_action_fixes_it() {
-    let (cluster, client, console) = small(Cluster::builder()).await;
+    let (cluster, client, console) = small(crate::cluster_builder()).await;
     let topic = TopicConfig {
         read_queue_nums: 1,
         write_queue_nums: 2,

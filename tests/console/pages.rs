@@ -191,7 +191,7 @@ pub(crate) async fn away(cluster: &Cluster, topic: &str) -> (String, minimq_remo
         .call(
             cluster.name_server(),
             request.with_body(body.to_wire()),
-            Duration::from_secs(5),
+            PATIENCE,
         )
         .await
         .unwrap();
@@ -296,7 +296,7 @@ async fn minimq_serves_the_console_unless_disabled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_is_shown_with_its_lag() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let store = tempfile::tempdir().unwrap();
     let keys = Keys::broker(store.path())
         .with(["brokerRole=SLAVE", "brokerId=1", "brokerName=broker-a"])
@@ -383,7 +383,7 @@ pub(crate) async fn small(builder: minimq::ClusterBuilder) -> (Cluster, Client, 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_overview_draws_both_lines_and_says_why_a_broker_is_in_trouble() {
-    let (cluster, client, console) = small(Cluster::builder()).await;
+    let (cluster, client, console) = small(crate::cluster_builder()).await;
     let page = console.until("/", "<svg").await;
     // A browser does not draw a path inside another one.
     assert!(page.contains("</path><path"), "{page}");
@@ -403,7 +403,7 @@ async fn the_overview_draws_both_lines_and_says_why_a_broker_is_in_trouble() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_and_a_filtered_message_are_not_shown_as_consumed() {
     let (_cluster, client, console) =
-        small(Cluster::builder().set("enablePropertyFilter", "true")).await;
+        small(crate::cluster_builder().set("enablePropertyFilter", "true")).await;
     let producer = client
         .producer("sellers")
         .new_topic_queues(1)
@@ -434,7 +434,7 @@ async fn a_dead_letter_and_a_filtered_message_are_not_shown_as_consumed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_by_key_respects_the_time_and_links_to_older_matches() {
-    let (_cluster, client, console) = small(Cluster::builder()).await;
+    let (_cluster, client, console) = small(crate::cluster_builder()).await;
     let producer = client.producer("sellers").build().await.unwrap();
     let send = async |body: String| {
         producer
@@ -473,7 +473,7 @@ async fn a_search_by_key_respects_the_time_and_links_to_older_matches() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_binary_body_is_listed_in_hexadecimal() {
-    let (_cluster, client, console) = small(Cluster::builder()).await;
+    let (_cluster, client, console) = small(crate::cluster_builder()).await;
     let producer = client.producer("sellers").build().await.unwrap();
     producer
         .send(Message::new("Orders", vec![0, 0x1b, 0xff]))
@@ -548,7 +548,11 @@ async fn with_access_control_visitors_of_minimq_sign_in_and_have_their_own_right
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plots_appear_long_before_the_first_interval_is_over() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let console = Console::sampling_every(3600, cluster.name_server(), &[]);
     console.until("/", "<svg").await;
 }

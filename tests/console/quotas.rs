@@ -1,6 +1,5 @@
 //! The page of quotas, over HTTP and in Chromium.
 
-use minimq::Cluster;
 use minimq_client::{Client, Message};
 
 use super::browser::Browser;
@@ -10,7 +9,11 @@ use crate::mqadmin::support::Lab;
 /// A quota of `Orders` has dropped a one-way send.
 async fn limited() -> (Console, Lab) {
     let lab = Lab {
-        cluster: Cluster::builder().filter_servers(0).start().await.unwrap(),
+        cluster: crate::cluster_builder()
+            .filter_servers(0)
+            .start()
+            .await
+            .unwrap(),
     };
     let console = Console::start(lab.name_server(), &[]);
     console.says("/quotas", "No quota found").await;

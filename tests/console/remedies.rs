@@ -23,7 +23,11 @@ struct Trouble {
 
 impl Trouble {
     async fn start() -> Self {
-        let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+        let cluster = crate::cluster_builder()
+            .filter_servers(0)
+            .start()
+            .await
+            .unwrap();
         let client = Client::connect(cluster.name_server()).await.unwrap();
         for topic in ["Orders", "%DLQ%billing"] {
             let mut config = TopicConfig::new(topic);

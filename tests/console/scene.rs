@@ -231,7 +231,11 @@ pub(crate) async fn ask(
 /// A cluster with a thousand topics and groups, but no consumers. Each group consumes a topic of its own and `Everything`; the group
 /// `everybody` consumes all topics.
 pub(crate) async fn crowd() -> Cluster {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let (admin, broker) = (client.admin(), &cluster.brokers()[0]);
     let create = async |topic: &str, groups: &[&str]| {
@@ -274,7 +278,7 @@ pub(crate) struct Scene {
 
 impl Scene {
     pub(crate) async fn start() -> Self {
-        let cluster = Cluster::builder().brokers(2).start().await.unwrap();
+        let cluster = crate::cluster_builder().brokers(2).start().await.unwrap();
         let client = Client::connect(cluster.name_server()).await.unwrap();
         let admin = client.admin();
         for topic in ["Orders", "Returns"] {

@@ -1,6 +1,5 @@
 //! Filter servers that are killed, fall silent, or lose their connections while they are pulled from.
 
-use minimq::Cluster;
 use rustix::process::Signal;
 
 use super::harness::*;
@@ -8,7 +7,11 @@ use super::harness::*;
 /// One of two is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let broker = &cluster.brokers()[0];
     let staying = filter_server(broker, &[]);
     let mut killed = filter_server(broker, &[]);
@@ -33,7 +36,7 @@ async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten
 /// A filter server that hangs: its connection is open, but it says nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_filter_server_is_forgotten_and_comes_back_when_it_speaks_again() {
-    let cluster = Cluster::builder()
+    let cluster = crate::cluster_builder()
         .filter_servers(0)
         .set("filterServerExpiry", "2000")
         .start()
@@ -52,7 +55,11 @@ async fn a_silent_filter_server_is_forgotten_and_comes_back_when_it_speaks_again
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_cut_between_members_with_different_filters_lose_no_message_of_either() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     // Consumers are told another address of this machine, where the relay is.
     let mut server = filter_server(&cluster.brokers()[0], &["filterServerIP=127.0.0.2"]);
     let port = server.address.rsplit(':').next().unwrap();

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use minimq::Cluster;
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterServerStats;
 use minimq_protocol::code::{request, response};
@@ -34,7 +33,11 @@ fn pull(offset: i64) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_program_filters_a_hundred_messages_and_leaves_in_order() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;
     send(&client, "TopicA", 0..100).await;
@@ -104,7 +107,7 @@ async fn the_log_names_a_missing_permission_of_its_account() {
     defaultGroupPerm: DENY
 ";
     std::fs::write(&accounts, text).unwrap();
-    let cluster = Cluster::builder()
+    let cluster = crate::cluster_builder()
         .filter_servers(0)
         .set("aclEnable", "true")
         .set("aclFile", &accounts.display().to_string())
@@ -128,7 +131,11 @@ async fn the_log_names_a_missing_permission_of_its_account() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_run_with_an_address_space_of_4_gib() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;
     send(&client, "TopicA", 0..20).await;

@@ -1,13 +1,16 @@
 //! What consumers of the client crate get through their filters.
 
-use minimq::Cluster;
 use minimq_client::{Error, Filter, Message, StartFrom};
 
 use super::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_old_offset() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 2).await;
     send(&client, "TopicA", 0..60).await;
@@ -40,7 +43,11 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_broadcasting_members_each_get_the_messages_of_their_own_filter() {
-    let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+    let cluster = crate::cluster_builder()
+        .filter_servers(0)
+        .start()
+        .await
+        .unwrap();
     let broker = &cluster.brokers()[0];
     let servers = [filter_server(broker, &[]), filter_server(broker, &[])];
     let sending = client(&cluster).await;
@@ -77,7 +84,7 @@ async fn two_broadcasting_members_each_get_the_messages_of_their_own_filter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_whose_filter_matches_nothing_reaches_the_end_and_commits_it() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 2).await;
     send(&client, "TopicA", 0..200).await;
@@ -95,7 +102,7 @@ async fn a_group_whose_filter_matches_nothing_reaches_the_end_and_commits_it() {
 /// With this project's client; `tests/interop` has the stock one.
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_of_about_8_kib_arrive_unchanged() {
-    let cluster = Cluster::builder().start().await.unwrap();
+    let cluster = crate::cluster_builder().start().await.unwrap();
     let client = client(&cluster).await;
     topic(&client, &cluster, "TopicA", 1).await;
     let mut sent = Vec::new();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc;
 
-use minimq::{Cluster, ClusterBuilder, Data, Role};
+use minimq::{ClusterBuilder, Data, Role};
 use serde_json::Value;
 
 use super::deployed::DIVISIBLE;
@@ -25,7 +25,7 @@ pub(super) fn start(builder: ClusterBuilder, data: &Path) -> Lab {
 }
 
 pub(super) fn plain() -> ClusterBuilder {
-    Cluster::builder().filter_servers(0)
+    crate::cluster_builder().filter_servers(0)
 }
 
 fn json(line: &str) -> Value {
@@ -257,14 +257,17 @@ fn a_backup_goes_to_s3() {
 fn a_restored_broker_has_its_offsets_timers_and_filters_and_a_backup_goes_on_at_a_slave() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let lab = start(Cluster::builder().replicas(2), &folder.path().join("old"));
+    let lab = start(
+        crate::cluster_builder().replicas(2),
+        &folder.path().join("old"),
+    );
     lab.topic("T", 1);
     for number in 0..6 {
         lab.ok(&format!("send T m{number} --property SequenceId={number}"));
     }
     lab.ok(&format!("backup {} -b broker-a", path("backup")));
     lab.ok("updateSubGroup -c DefaultCluster -g G -r 3");
-    lab.ok("consume T -g G --max 2");
+    lab.ok("consume T -g G --max 2 --idle 60");
     lab.ok("send T later --after 10d");
     std::fs::write(path("module.wat"), DIVISIBLE).unwrap();
     lab.ok(&format!("filterDeploy divisible {}", path("module.wat")));
@@ -284,7 +287,7 @@ fn a_restored_broker_has_its_offsets_timers_and_filters_and_a_backup_goes_on_at_
         path("backup"),
         path("new/broker-a")
     ));
-    let lab = start(Cluster::builder(), &folder.path().join("new"));
+    let lab = start(crate::cluster_builder(), &folder.path().join("new"));
     assert_eq!(bodies(&lab, "T").len(), 6);
     assert_eq!(lab.json("consumerProgress -g G")["diffTotal"], 4);
     assert_eq!(
@@ -294,7 +297,7 @@ fn a_restored_broker_has_its_offsets_timers_and_filters_and_a_backup_goes_on_at_
     );
     let filtered = WAIT
         .until("the filter", || {
-            Some(lab.line("consume T -g G --max 2")).filter(|run| run.status == 0)
+            Some(lab.line("consume T -g G --max 2 --idle 60")).filter(|run| run.status == 0)
         })
         .out;
     assert!(

@@ -269,6 +269,7 @@ fn a_run_at_another_broker_leaves_the_parts_of_the_run_that_counts() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_run_that_broke_off_is_continued_without_copying_its_parts_again() {
     let (s3, (lab, _folder)) = (S3::start(), lab_with("first"));
     fill(&lab, "T", 26);

@@ -178,7 +178,7 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
     let free = minimq_testkit::ports::unused_address();
     super::support::register_ghost(&lab, "broker-z", &free.to_string());
     WAIT.until("both listed", || {
-        (rows(&lab.line("clusterList --timeout 2").out).len() == 2).then_some(())
+        (rows(&lab.line("clusterList").out).len() == 2).then_some(())
     });
     for line in [
         "updateTopic -c DefaultCluster -t Half",
@@ -191,11 +191,11 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
         "consumerProgress",
         "deleteTopic -c DefaultCluster -t Half",
     ] {
-        let run = lab.line(&format!("{line} --timeout 2"));
+        let run = lab.line(line);
         assert_eq!(run.status, 4, "{line}: {run:?}");
         assert!(run.err.contains(&free.to_string()), "{line}: {run:?}");
         assert!(!run.out.is_empty(), "{line}: {run:?}");
-        let json = lab.line(&format!("{line} --timeout 2 --output json"));
+        let json = lab.line(&format!("{line} --output json"));
         assert_eq!(json.status, 4, "{line}: {json:?}");
         assert!(
             serde_json::from_str::<serde_json::Value>(&json.out).is_ok(),

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use minimq_testkit::Program;
 
 use super::deployed::DIVISIBLE;
@@ -56,7 +56,7 @@ impl File {
 }
 
 fn with_filters(brokers: usize, keys: &[&str]) -> Lab {
-    let mut builder = Cluster::builder().brokers(brokers).filter_servers(1);
+    let mut builder = crate::cluster_builder().brokers(brokers).filter_servers(1);
     for (key, value) in keys.iter().map(|pair| pair.split_once('=').unwrap()) {
         builder = builder.set(key, value);
     }
@@ -253,6 +253,7 @@ fn what_can_lose_messages_needs_a_flag() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_thousand_topics_are_created_and_a_refused_one_is_named() {
     let lab = Lab::start(&[("maxTopics", "1050")], 1);
     let file = |count| {
@@ -304,6 +305,7 @@ fn export_with_a_second_word_is_still_the_released_command() {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_file_beyond_a_limit_is_refused_by_that_limit() {
     let lab = Lab::shared();
     let repeating = |value: String| format!("a: &a {value}\nb: [{}]", "*a,".repeat(6000));

@@ -1,6 +1,6 @@
 //! `deadLetterList`, `deadLetterReplay` and `deadLetterDiscard`.
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use minimq_client::Client;
 use serde_json::{Value, json};
 
@@ -230,7 +230,7 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
 
 #[test]
 fn what_was_handled_survives_a_failover() {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .replicas(3)
         .name_servers(3)
         .filter_servers(0);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use minimq_client::MessageQueue;
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
@@ -38,7 +38,7 @@ pub(crate) const DIVISIBLE: &str = r#"(module
 
 #[test]
 fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
-    let scene = Scene::start(Cluster::builder().brokers(2));
+    let scene = Scene::start(crate::cluster_builder().brokers(2));
     let lab = &scene.lab;
     scene.send(A, 0..40);
     scene.send(("T", "broker-b"), 40..50);
@@ -108,7 +108,7 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
 
 #[test]
 fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     let ids = scene.send(A, [0, 1, -2, 3, 4]);
     scene.deploy("f", DIVISIBLE);
@@ -173,7 +173,11 @@ async fn a_message_has_to_pass_an_uploaded_filter_too() {
     };
 
     for own_group in ["pullAsOwnGroup=true", "pullAsOwnGroup=false"] {
-        let cluster = Cluster::builder().filter_servers(0).start().await.unwrap();
+        let cluster = crate::cluster_builder()
+            .filter_servers(0)
+            .start()
+            .await
+            .unwrap();
         let (server, client) = (
             filter_server(&cluster.brokers()[0], &[own_group]),
             client(&cluster).await,
@@ -206,7 +210,7 @@ async fn a_message_has_to_pass_an_uploaded_filter_too() {
 
 #[test]
 fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let (lab, cluster) = (&scene.lab, &scene.lab.cluster);
     scene.send(A, 0..4);
     scene.deploy("f", DIVISIBLE);
@@ -236,7 +240,7 @@ fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
 
 #[test]
 fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
-    let scene = Scene::start(Cluster::builder().brokers(2));
+    let scene = Scene::start(crate::cluster_builder().brokers(2));
     let (lab, cluster) = (&scene.lab, &scene.lab.cluster);
     scene.send(("T", "broker-b"), 0..4);
     scene
@@ -331,7 +335,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
 
 #[test]
 fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     scene.deploy("f", DIVISIBLE);
     let (module, long) = (scene.file(DIVISIBLE), "x".repeat(4096));
     let attach = "filterAttach f -g G -t T";
@@ -467,7 +471,7 @@ accounts:
 - {accessKey: the-server, secretKey: the-secret, admin: true}
 ";
     std::fs::write(&file, accounts).unwrap();
-    let keys = Cluster::builder().set("aclEnable", "true");
+    let keys = crate::cluster_builder().set("aclEnable", "true");
     let (scene, _server) = Scene::with_filter_server(
         keys.set("aclFile", file.to_str().unwrap()),
         ["accessKey=the-server", "secretKey=the-secret"],
@@ -524,7 +528,7 @@ fn a_late_broker_that_may_not_see_a_filter_says_so() {
 - {accessKey: the-broker, secretKey: the-secret}
 ";
     std::fs::write(&file, accounts).unwrap();
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .brokers(2)
         .set("aclEnable", "true")
         .set("aclFile", file.to_str().unwrap())
@@ -570,7 +574,7 @@ fn a_late_broker_that_may_not_see_a_filter_says_so() {
 
 #[test]
 fn a_filter_that_reads_a_body_or_its_length_gets_the_body_in_every_batch() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     scene.send(A, 0..24);
     let length = "(drop (call $read (i32.const 8) (i32.const 0))) (i32.load (i32.const 0))";
     let copied = "(call $read (i32.const 0) (i32.const 0) (i32.const 1))";
@@ -593,7 +597,7 @@ fn a_filter_that_reads_a_body_or_its_length_gets_the_body_in_every_batch() {
 
 #[test]
 fn messages_that_are_read_ahead_in_vain_are_neither_skipped_nor_counted_twice() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let even = || (0..20).map(|number| 2 * number);
     scene.send(A, [1; 8].into_iter().chain(even()).chain([-1]));
     scene.deploy("f", DIVISIBLE);
@@ -610,7 +614,7 @@ fn messages_that_are_read_ahead_in_vain_are_neither_skipped_nor_counted_twice() 
 
 #[test]
 fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     scene.send(A, [0]);
     scene.deploy("f", TALKATIVE);
@@ -632,7 +636,7 @@ fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
 
 #[test]
 fn a_missing_filter_is_a_problem_only_for_a_broker_that_has_its_topic() {
-    let scene = Scene::start(Cluster::builder().brokers(2));
+    let scene = Scene::start(crate::cluster_builder().brokers(2));
     let (lab, cluster) = (&scene.lab, &scene.lab.cluster);
     lab.ok("updateTopic -b broker-a -t OnlyAtA");
     scene.deploy("f", DIVISIBLE);

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq::Cluster;
-
 use super::service::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, bare, runtime};
 use super::terminal::on_terminal;
@@ -124,7 +122,7 @@ fn lines(script: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn every_verb_shows_plain_words_and_narrow_tables_on_a_terminal() {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .replicas(3)
         .catalog()
         .set("traceTopicEnable", "true");

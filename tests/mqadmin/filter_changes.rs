@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use minimq::Cluster;
 use minimq_client::{Delivery, Filter, Outcome, StartFrom};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
@@ -62,7 +61,7 @@ impl FakeCompiler {
 
 #[test]
 fn the_filter_servers_of_a_slave_compile_the_attached_and_the_newest_module_ahead() {
-    let scene = Scene::start(Cluster::builder().replicas(2));
+    let scene = Scene::start(crate::cluster_builder().replicas(2));
     let slave = &scene.lab.cluster.slaves()[0];
     let [running, restarted] = [(); 2].map(|()| Arc::new(FakeCompiler::default()));
     let _running = running.register(&scene, slave);
@@ -83,7 +82,7 @@ fn the_filter_servers_of_a_slave_compile_the_attached_and_the_newest_module_ahea
 
 #[test]
 fn describing_a_group_says_that_its_module_is_being_compiled() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     let says_so = || lab.ok("group describe G").contains("still compiling f@1");
     lab.ok("group create G");
@@ -120,7 +119,7 @@ impl Handled {
 
 #[test]
 fn a_newer_filter_drops_no_retry_and_no_replayed_dead_letter() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     scene.deploy("even", &modulo(2, 0));
     scene.send(A, [1]);
@@ -185,7 +184,7 @@ fn a_newer_filter_drops_no_retry_and_no_replayed_dead_letter() {
 
 #[test]
 fn a_dead_letter_of_the_filter_is_filtered_again_until_a_handler_has_had_it() {
-    let scene = Scene::start(Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     scene.send(A, [-1, -2]);
     scene.deploy("f", DIVISIBLE);

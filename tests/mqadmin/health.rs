@@ -271,7 +271,7 @@ fn the_lost_messages_of_a_stopped_group_are_named() {
     let lab = Lab::start(&[], 1);
     lab.topic("Orders", 1);
     lab.send("Orders", "read", "");
-    lab.ok("topic consume Orders -g billing --max 1");
+    lab.ok("topic consume Orders -g billing --max 1 --idle 60");
     lab.send("Orders", "unread", "");
     lab.stored("Orders", 2);
     lab.ok("purgeTopic -t Orders --yes");

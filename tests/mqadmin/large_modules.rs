@@ -1,6 +1,5 @@
 //! Modules of megabytes, such as Go's: the room that they take at a broker, and the wait for their compilation.
 
-use minimq::Cluster;
 use minimq_client::Message;
 use serde_json::json;
 
@@ -20,8 +19,9 @@ fn bulky(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
-    for builder in [Cluster::builder(), Cluster::builder().catalog()] {
+    for builder in [crate::cluster_builder(), crate::cluster_builder().catalog()] {
         let (scene, _server) = Scene::with_filter_server(builder, ["maxFilterModuleSize=8388608"]);
         let lab = &scene.lab;
         let file = scene.folder.path().join("bulky.wasm");
@@ -50,7 +50,8 @@ fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
 
 #[test]
 fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
-    let (scene, _server) = Scene::with_filter_server(Cluster::builder(), ["filterCompileWait=1"]);
+    let (scene, _server) =
+        Scene::with_filter_server(crate::cluster_builder(), ["filterCompileWait=1"]);
     scene.send(A, 0..4);
     scene.deploy("f", DIVISIBLE);
     scene.lab.ok("filterAttach f -g G -t T --param by=2");
@@ -64,7 +65,7 @@ fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
 #[test]
 #[ignore = "needs Go 1.24; the continuous integration runs it"]
 fn a_new_go_project_is_tested_built_and_deployed() {
-    let (scene, _server) = Scene::with_filter_server(Cluster::builder(), []);
+    let (scene, _server) = Scene::with_filter_server(crate::cluster_builder(), []);
     let lab = &scene.lab;
     let project = scene.folder.path().join("orders");
     let made = lab.ok(&format!("filterNew {} --template go", project.display()));

@@ -3,7 +3,7 @@
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 
-use minimq::{Cluster, Data};
+use minimq::Data;
 use serde_json::{Value, json};
 
 use super::support::{Lab, bare, runtime};
@@ -25,7 +25,11 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     let outer = tempfile::tempdir().unwrap();
     let data = outer.path().join("data");
     let cluster = runtime()
-        .block_on(Cluster::builder().data(Data::Folder(data.clone())).start())
+        .block_on(
+            crate::cluster_builder()
+                .data(Data::Folder(data.clone()))
+                .start(),
+        )
         .unwrap();
     let lab = Lab { cluster };
     lab.topic("Stored", 1);

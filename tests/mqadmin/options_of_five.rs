@@ -1,7 +1,5 @@
 //! The options that the tool of RocketMQ 5.5 has added to older commands.
 
-use minimq::Cluster;
-
 use super::support::{Lab, WAIT, commit, register_ghost_in};
 
 fn length(list: &serde_json::Value) -> usize {
@@ -105,7 +103,7 @@ fn queries_take_a_period_a_limit_and_a_character_set() {
 
 #[test]
 fn a_setting_is_changed_at_slaves_too() {
-    let builder = Cluster::builder().replicas(2).filter_servers(0);
+    let builder = crate::cluster_builder().replicas(2).filter_servers(0);
     let lab = super::replicas::lab(builder);
     let update = "updateBrokerConfig -c DefaultCluster -k maxMessageSize -v 1048576";
     assert_eq!(length(&lab.json(update)["brokers"]), 1);

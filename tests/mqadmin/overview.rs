@@ -110,7 +110,7 @@ fn tables_for_screens_fit_80_columns() {
 }
 
 fn kinds(lab: &Lab) -> Vec<(String, String)> {
-    let run = lab.line("clusterDiagnose --timeout 2 --output json");
+    let run = lab.line("clusterDiagnose --output json");
     // If a member joins or leaves during the diagnosis, the command reports that it is incomplete.
     assert!([0, 4].contains(&run.status), "{run:?}");
     let json: Value = serde_json::from_str(&run.out).unwrap();
@@ -185,7 +185,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         "{found:?}"
     );
     WAIT.until("the same as text", || {
-        let text = lab.line("clusterDiagnose --timeout 2").out;
+        let text = lab.line("clusterDiagnose").out;
         let told = text.contains("ERROR mixed subscriptions: group SplitCG");
         (told && text.contains("\n  remedy: ")).then_some(())
     });

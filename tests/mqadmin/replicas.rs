@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-use minimq::{Cluster, ClusterBuilder, Role};
+use minimq::{ClusterBuilder, Role};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
@@ -40,7 +40,7 @@ const ALL_KINDS: [&str; 5] = [
 
 #[test]
 fn every_command_shows_a_slave_that_keeps_up() {
-    let lab = lab(Cluster::builder().replicas(2).filter_servers(0));
+    let lab = lab(crate::cluster_builder().replicas(2).filter_servers(0));
     let slave = lab.cluster.slaves()[0].clone();
     lab.topic("Copied", 1);
     lab.send("Copied", "hello", "-b broker-a -i 0");
@@ -75,7 +75,7 @@ fn every_command_shows_a_slave_that_keeps_up() {
 
 #[test]
 fn a_member_that_lacks_the_filter_server_of_its_set_is_pointed_out() {
-    let lab = lab(Cluster::builder().replicas(2).filter_servers(1));
+    let lab = lab(crate::cluster_builder().replicas(2).filter_servers(1));
     let lacking = || findings(&lab, &["no filter server"]);
     WAIT.until("both filter servers", || lacking().is_empty());
     runtime()
@@ -100,7 +100,7 @@ async fn slave(lab: &Lab, folder: &std::path::Path, broker: &str, log: &str) -> 
 
 #[test]
 fn replication_problems_are_reported() {
-    let lab = lab(Cluster::builder()
+    let lab = lab(crate::cluster_builder()
         .filter_servers(0)
         .set("brokerRole", "SYNC_MASTER"));
     let folder = tempfile::tempdir().unwrap();
@@ -126,7 +126,7 @@ fn replication_problems_are_reported() {
 fn a_slave_that_lacks_more_than_sends_wait_for_is_pointed_out() {
     // This port accepts connections but sends nothing, like a very slow master.
     let (lab, slow) = WAIT.until("a free port above the broker's", || {
-        let builder = Cluster::builder().filter_servers(0);
+        let builder = crate::cluster_builder().filter_servers(0);
         let lab = lab(builder.set("haSlaveFallbehindMax", "5000"));
         let mut port = lab.broker(0).parse::<SocketAddr>().unwrap();
         port.set_port(port.port() + 1);
@@ -176,7 +176,7 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
             ..ReportMemberRequest::default()
         };
         let request = Command::request_with(request::REPORT_MEMBER, &header);
-        let answer = runtime.block_on(client.call(&addr, request, Duration::from_secs(5)));
+        let answer = runtime.block_on(client.call(&addr, request, WAIT.0));
         let answer = answer.unwrap();
         assert_eq!(answer.code, 0);
         epoch.set(answer.header::<ReportMemberResponse<'_>>().unwrap().epoch);
@@ -210,7 +210,7 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
 
 #[test]
 fn a_dry_run_of_an_election_waits_for_no_new_master() {
-    let lab = lab(Cluster::builder()
+    let lab = lab(crate::cluster_builder()
         .name_servers(3)
         .replicas(2)
         .filter_servers(0));

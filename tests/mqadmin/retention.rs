@@ -361,7 +361,9 @@ fn a_topic_that_a_stopped_group_has_dropped_raises_no_alarm() {
     for topic in ["Old", "New"] {
         lab.topic(topic, 1);
         lab.send(topic, "read", "");
-        lab.ok(&format!("topic consume {topic} -g billing --max 1"));
+        lab.ok(&format!(
+            "topic consume {topic} -g billing --max 1 --idle 60"
+        ));
     }
     lab.send("Old", "purged", "");
     lab.ok("topic purge Old --yes");

@@ -7,7 +7,6 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minimq::Cluster;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
@@ -22,7 +21,7 @@ struct Counts {
 
 /// A proxy probes every master, which would count as the tool's requests.
 fn lab_without_proxy() -> Lab {
-    let starting = Cluster::builder().without_proxy().start();
+    let starting = crate::cluster_builder().without_proxy().start();
     Lab {
         cluster: runtime().block_on(starting).unwrap(),
     }

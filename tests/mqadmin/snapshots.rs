@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use minimq::{Cluster, Data};
+use minimq::Data;
 use minimq_client::{Client, Filter, Message, OrderedOutcome, StartFrom};
 
 use super::masks::Masks;
@@ -248,7 +248,7 @@ fn every_command_prints_its_snapshot_and_the_documented_json() {
 /// the same order.
 pub(super) fn start(data: &Path) -> Lab {
     loop {
-        let builder = Cluster::builder()
+        let builder = crate::cluster_builder()
             .brokers(2)
             .data(Data::Folder(data.to_owned()))
             .set("enablePropertyFilter", "true")

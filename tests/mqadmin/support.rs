@@ -2,9 +2,9 @@
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
 
 use minimq::Cluster;
+use minimq_testkit::turn;
 use minimq_testkit::wait::Within;
 use serde_json::Value;
 
@@ -43,7 +43,9 @@ pub(crate) fn tool() -> Command {
     }
     // Hides the contexts of whoever runs the tests.
     command.env("XDG_CONFIG_HOME", "/dev/null");
-    // A rule, not a name: to look up a name, each run would list all zones of the machine.
+    // Each run lists the zones in this folder, which takes a tenth of its time with all of them. The tool has its own
+    // copy of the others.
+    command.env("TZDIR", "/usr/share/zoneinfo/Arctic");
     command.env("TZ", "UTC0").stdin(Stdio::null());
     command
 }
@@ -75,20 +77,32 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 impl Lab {
     /// The shared cluster, or a new one if no test uses it.
     pub(crate) fn shared() -> Arc<Self> {
+        // In this order, the tests that wait for their turns keep the cluster running.
+        let lab = Self::running_or_new();
+        turn::take();
+        lab
+    }
+
+    /// Takes no turn, because tests that have one wait for the lock.
+    fn running_or_new() -> Arc<Self> {
         let mut shared = SHARED
             .lock()
             .unwrap_or_else(|poisoned| poisoned.into_inner());
         if let Some(lab) = shared.upgrade() {
             return lab;
         }
-        let lab = Arc::new(Self::start(&[("enablePropertyFilter", "true")], 2));
+        let builder = minimq::Cluster::builder()
+            .brokers(2)
+            .set("enablePropertyFilter", "true");
+        let cluster = runtime().block_on(builder.start()).unwrap();
+        let lab = Arc::new(Self { cluster });
         *shared = Arc::downgrade(&lab);
         lab
     }
 
     /// Starts a separate cluster with these broker keys.
     pub(crate) fn start(settings: &[(&str, &str)], brokers: usize) -> Self {
-        let mut builder = Cluster::builder().brokers(brokers);
+        let mut builder = crate::cluster_builder().brokers(brokers);
         for (key, value) in settings {
             builder = builder.set(key, value);
         }
@@ -213,7 +227,7 @@ pub(crate) fn register_ghost_in(lab: &Lab, cluster: &str, name: &str, addr: &str
         let client =
             minimq_remoting::Client::new(minimq_remoting::ClientConfig::default()).unwrap();
         let answer = client
-            .call(lab.name_server(), request, Duration::from_secs(5))
+            .call(lab.name_server(), request, WAIT.0)
             .await
             .unwrap();
         // The registration lasts as long as its connection, which stays open until the process ends.

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::tcgetattr;
 
-use minimq::{Cluster, Data};
+use minimq::Data;
 
 use super::support::{Lab, WAIT, bare, runtime, tool};
 
@@ -151,7 +151,7 @@ fn every_dangerous_command_asks_and_does_nothing_after_no() {
 #[test]
 fn a_bar_shows_the_progress_of_a_store_check() {
     let folder = tempfile::tempdir().unwrap();
-    let builder = Cluster::builder().data(Data::Folder(folder.path().to_owned()));
+    let builder = crate::cluster_builder().data(Data::Folder(folder.path().to_owned()));
     let cluster = runtime().block_on(builder.start()).unwrap();
     let lab = Lab { cluster };
     lab.topic("Barred", 1);

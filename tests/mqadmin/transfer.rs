@@ -359,7 +359,7 @@ fn lines_of_an_open_pipe_are_sent_at_once_and_counted_after_a_signal() {
 
 #[test]
 fn json_of_several_lines_is_cut_only_on_request() {
-    let scene = Scene::start(minimq::Cluster::builder());
+    let scene = Scene::start(crate::cluster_builder());
     let lab = &scene.lab;
     let sent = |options: &str, input: &str| {
         let run = with_input(lab, &format!("topic produce T -o json {options}"), input);

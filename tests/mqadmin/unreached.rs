@@ -1,6 +1,6 @@
 //! A command for a cluster names each broker set that it did not reach, and ends with status 4.
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use minimq_testkit::ports;
 
 use super::support::{Lab, WAIT, commit, runtime};
@@ -52,7 +52,7 @@ const FOR_MEMBERS: &[&str] = &[
 
 /// Two sets with a topic `T`, of which the group `G` has an offset.
 fn two_sets(replicas: usize) -> Lab {
-    let builder = Cluster::builder()
+    let builder = crate::cluster_builder()
         .brokers(2)
         .replicas(replicas)
         .filter_servers(0);

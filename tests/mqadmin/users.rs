@@ -22,7 +22,7 @@ const APP: &str = "--access-key app --secret-key app-hidden";
 
 /// Brokers with ACL 2.0, each with so many copies.
 pub(crate) fn with_users(brokers: usize, replicas: usize) -> Lab {
-    let mut builder = minimq::Cluster::builder()
+    let mut builder = crate::cluster_builder()
         .brokers(brokers)
         .replicas(replicas)
         .filter_servers(0);

@@ -1,6 +1,6 @@
 //! The verbs for everyday tasks, and what a terminal shows of them.
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use serde_json::{Value, json};
 
 use super::service::{Fault, Service, dead_letters, fill};
@@ -263,7 +263,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
 
 #[test]
 fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
-    let builder = Cluster::builder().replicas(2).filter_servers(0);
+    let builder = crate::cluster_builder().replicas(2).filter_servers(0);
     let lab = Lab {
         cluster: runtime().block_on(builder.start()).unwrap(),
     };

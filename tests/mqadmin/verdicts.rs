@@ -1,6 +1,5 @@
 //! "Why did my group not get this message?"
 
-use minimq::Cluster;
 use minimq_client::StartFrom;
 
 use super::deployed::DIVISIBLE;
@@ -10,7 +9,7 @@ use super::support::WAIT;
 #[test]
 fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     // Records have the broker's IP address, and the name server has this name.
-    let scene = Scene::start(Cluster::builder().set("brokerIP1", "localhost"));
+    let scene = Scene::start(crate::cluster_builder().set("brokerIP1", "localhost"));
     let lab = &scene.lab;
     scene.send(A, [1]);
     scene.deploy("f", DIVISIBLE);

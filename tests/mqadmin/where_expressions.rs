@@ -1,6 +1,6 @@
 //! `--where`: one expression for a group, for the commands that read messages, and in a cluster file.
 
-use minimq::{Cluster, Role};
+use minimq::Role;
 use minimq_client::{Client, Message};
 use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
@@ -15,7 +15,7 @@ const LARGE: &str = "($.order.total>100)AND($.country)IN('DE','FR')";
 fn lab_with(bodies: &[String]) -> Lab {
     let runtime = runtime();
     let lab = Lab {
-        cluster: runtime.block_on(Cluster::builder().start()).unwrap(),
+        cluster: runtime.block_on(crate::cluster_builder().start()).unwrap(),
     };
     lab.topic("T", 1);
     runtime.block_on(async {
@@ -323,6 +323,7 @@ fn mismatches_are_shown_before_and_after_the_attachment() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
     let bodies = [
         vec![NUMBER_TOTAL.to_owned(); 1300],

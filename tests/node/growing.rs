@@ -60,6 +60,7 @@ fn a_laptop_s_folder_grows_to_three_nodes_with_its_messages_offsets_timers_and_f
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
     let mut machines = Machines::new(3);
     machines.start_all(&[0], "--key cluster.key");

@@ -24,9 +24,8 @@ use std::process::Command;
 
 use minimq_client::{Client, Credentials};
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Program, ports};
+use minimq_testkit::{Program, ports, turn};
 use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::mqadmin::support::{Run, WAIT, finish, tool};
 
@@ -35,8 +34,6 @@ const SMALL_LOG: &str = "--set mappedFileSizeCommitLog=8388608";
 /// Small index files, and no refusal of a disk that other tests have filled.
 const SMALL: &str = "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100 --set diskSpaceCleanForciblyRatio=100";
 const PORTS_PER_NODE: u16 = 20;
-/// Nodes sync their disks, and would take each other for lost if all tests ran at once.
-static TURNS: Semaphore = Semaphore::const_new(3);
 
 /// Machines with the numbers 0, 1, …, and the folder in which their commands run. It has `cluster.key`.
 struct Machines {
@@ -47,13 +44,15 @@ struct Machines {
     /// The option for the size of log files.
     log_size: &'static str,
     folder: TempDir,
-    _turn: SemaphorePermit<'static>,
 }
 
 impl Machines {
     fn new(count: usize) -> Self {
+        match count {
+            1 => turn::take(),
+            _ => turn::take_double(),
+        }
         let machines = Self {
-            _turn: Within::seconds(1200).until("a turn", || TURNS.try_acquire().ok()),
             running: BTreeMap::new(),
             program: env!("CARGO_BIN_EXE_minimq").into(),
             log_size: SMALL_LOG,

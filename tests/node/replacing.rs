@@ -152,6 +152,7 @@ fn a_node_that_was_once_started_alone_stops_and_leaves_the_master_in_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_new_store_at_the_same_address_is_a_mistake_only_if_the_old_one_reports_again() {
     let mut machines = Machines::new(2);
     machines.start_all(&[0], "--insecure");

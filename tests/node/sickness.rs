@@ -126,6 +126,7 @@ async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_slow_master_hands_over_and_leaves_the_set_until_another_node_dies() {
     let mut ward = Ward::new().await;
     let slow = ward.master();

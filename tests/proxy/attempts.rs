@@ -153,6 +153,7 @@ async fn send_large_between_small(lab: &Lab, sdk: &Sdk) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long without optimisation; .ci/run runs it"]
 async fn a_message_that_an_sdk_cannot_take_becomes_a_dead_letter_and_harms_no_other() {
     let (lab, sdk) = without_retries().await;
     send_large_between_small(&lab, &sdk).await;

@@ -28,7 +28,7 @@ mod sending;
 mod starts;
 mod timeouts;
 
-use minimq::{Cluster, ClusterBuilder};
+use minimq::ClusterBuilder;
 use minimq_testkit::wait::Within;
 
 use crate::mqadmin::support::Lab;
@@ -37,7 +37,7 @@ use sdk::Sdk;
 const WAIT: Within = Within::seconds(60);
 
 fn cluster() -> ClusterBuilder {
-    Cluster::builder().filter_servers(0)
+    crate::cluster_builder().filter_servers(0)
 }
 
 /// A cluster, and a client of its proxy.

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Arc;
 
-use minimq::{Cluster, Ports, Role};
+use minimq::{Ports, Role};
 use minimq_proxy::code::*;
 use minimq_testkit::{Keys, Program, ports};
 use rustls::pki_types::CertificateDer;
@@ -221,7 +221,7 @@ async fn a_cluster_moves_its_proxy_to_a_free_port_if_its_own_is_in_use() {
     let base = ports::free(16);
     let own = format!("127.0.0.1:{}", base + 4);
     let builder = || {
-        Cluster::builder()
+        crate::cluster_builder()
             .filter_servers(0)
             .ports(Ports::From(base))
     };

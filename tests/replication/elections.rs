@@ -294,7 +294,7 @@ async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
 async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_has() {
     let folder = minimq_testkit::folder_in_memory();
     let (_servers, addresses) = quick_name_servers(folder.path());
-    // A start after a kill rewrites all slots of the index, which takes long in a debug build.
+    // A start after a kill rewrites all slots of the index.
     let settings = [
         "brokerRole=SYNC_MASTER",
         "minInSyncReplicas=3",

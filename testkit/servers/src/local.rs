@@ -10,10 +10,11 @@ use minimq_broker::{Broker, BrokerConfig, Environment};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_namesrv::{NameServer, NamesrvConfig};
-use minimq_testkit::{Keys, wait};
+use minimq_testkit::{Keys, turn, wait};
 
 /// Starts a name server. Must be called inside a tokio runtime.
 pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
+    turn::take();
     NameServer::start(name_server_config(keys)).unwrap()
 }
 
@@ -22,6 +23,7 @@ pub fn name_server_with_heartbeat_timeout(
     keys: &Keys,
     heartbeat_timeout: Duration,
 ) -> minimq_namesrv::Running {
+    turn::take_double();
     let embedding = minimq_namesrv::internal::Embedding {
         heartbeat_timeout_ms: heartbeat_timeout.as_millis().try_into().unwrap(),
         ..Default::default()
@@ -66,6 +68,7 @@ impl LocalBroker {
     /// Starts this broker from its current settings. Panics if it is already running.
     pub async fn open(&mut self) {
         assert!(self.running.is_none(), "the broker runs already");
+        turn::take();
         let config: Config<BrokerConfig> = self.keys.config();
         if let Some(file) = &self.config_file {
             config.store_in(file.clone());

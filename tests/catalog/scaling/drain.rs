@@ -213,6 +213,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_retired_set_that_returns_gets_all_its_old_queues_read() {
     let cluster = Setup::sets("ab").start();
     cluster.ok("topic create Work --queues 2 -b broker-b");

@@ -71,6 +71,7 @@ fn messages_that_a_set_cannot_archive_are_left_at_it() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_set_that_has_lost_its_store_does_not_take_its_archive_for_empty() {
     let archive = tempfile::tempdir().unwrap();
     let mut cluster = Setup::sets("ab")

@@ -4,6 +4,7 @@ use super::{AT_ONCE, REFUSED, UNREACHED, USAGE};
 use crate::processes::Setup;
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn two_sets_that_are_lost_during_a_pause_can_be_retired() {
     let mut cluster = Setup::sets("abc").start();
     cluster.ok("topic create Logs --queues 1");

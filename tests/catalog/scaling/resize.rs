@@ -150,6 +150,7 @@ async fn a_resize_that_gives_up_lets_sends_go_on() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_name_server_that_fails_in_the_pause_holds_up_neither_the_resize_nor_its_abort() {
     let mut cluster = Setup::sets("a").three_name_servers().start();
     for topic in ["Finished", "Undone"] {

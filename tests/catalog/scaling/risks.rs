@@ -82,6 +82,7 @@ impl Case {
 }
 
 #[test]
+#[ignore = "runs hundreds of commands; .ci/run runs it"]
 fn each_risk_is_found_through_each_command() {
     let needs_flag = [Fails(REFUSED), Warns, Warns, Warns];
     let removes = [Fails(REFUSED), Warns, Warns, Fails(INCOMPLETE)];
