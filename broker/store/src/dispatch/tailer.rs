@@ -94,6 +94,9 @@ impl LogTailer {
                 continue;
             }
             let next = match self.scanner.step(limit)? {
+                // The file was deleted since the batch began. Stopping here could leave the caller waiting for the log
+                // to grow.
+                Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
                     // The scanner has skipped the padding at the end of a file. If that padding extends beyond `limit`,
@@ -198,5 +201,65 @@ impl LogTailer {
     fn end_of_corrupt_range(&self, at: i64) -> Option<i64> {
         let range = self.damage.part_at(PhysicalOffset(at))?.range;
         self.damage.contains(range.from).then_some(range.to.get())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::append::Author;
+    use crate::append::message::AppendMessage;
+    use crate::clock::StoreClock;
+    use crate::config::StoreConfig;
+    use crate::consume_queue::ConsumeQueues;
+    use crate::dispatch::derived::DerivedData;
+    use crate::index::Index;
+    use crate::io::Disk;
+    use crate::io::simulated::disk_without_threads;
+    use crate::log_store::LogStore;
+
+    /// A log with three files, each of which has one record.
+    fn three_files() -> LogStore {
+        let mut config = StoreConfig::new("/s");
+        config.mapped_file_size_commit_log = 16 * 1024;
+        config.max_message_size = 12 * 1024;
+        let disk: Arc<dyn Disk> = Arc::new(disk_without_threads());
+        let queues = ConsumeQueues::new(&config, Arc::clone(&disk));
+        let index = Index::new(&config, Arc::clone(&disk));
+        let derived = &mut DerivedData::new(&queues, &index);
+        let store = LogStore::open(&config, disk, StoreClock::System, derived, |_| {}).unwrap();
+        let host = "127.0.0.1:1".parse().unwrap();
+        let message = AppendMessage {
+            topic: "T",
+            queue_id: 0,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: 0,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: &[7; 10_000],
+            properties: b"",
+            appended_properties: b"",
+            joins_previous: false,
+        };
+        store.append_blocking_as(Author::Producer, &[message; 3], &mut Vec::new());
+        store
+    }
+
+    #[test]
+    fn a_batch_goes_on_after_a_file_that_is_deleted_just_before_it_is_read() {
+        let store = three_files();
+        let (log, damage) = (store.log(), Arc::clone(store.damage()));
+        let mut tailer = LogTailer::new(Arc::clone(log), damage, Arc::default(), 0);
+        let (end, mut visited) = (log.max_offset().get(), Vec::new());
+        let batch = tailer.read_batch(0, end, |record| {
+            visited.push(record.queue_offset.get());
+            while log.delete_oldest_file()?.is_some() {}
+            Ok(())
+        });
+        assert_eq!(batch.unwrap(), BatchEnd::Until(end));
+        assert_eq!(visited, [0, 2]);
     }
 }
