@@ -8,11 +8,12 @@ use minimq_client::{
     Client, ConsumerState, ConsumerStatus, Delivery, Error, Receiver, StartFrom, StreamExt,
 };
 use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::WAIT;
 use crate::support::applications::reading;
 use crate::support::scene::{LONG, SHORT, Scene};
+use crate::support::{WAIT, let_pass};
 
 const REASON: &str = "no database";
 
@@ -76,6 +77,9 @@ impl Case {
     }
 }
 
+/// The cases whose applications have got a message.
+static DELIVERED: Mutex<Vec<Case>> = Mutex::new(Vec::new());
+
 type Status = Rc<dyn Fn() -> ConsumerStatus>;
 
 async fn start_handler(
@@ -90,6 +94,7 @@ async fn start_handler(
         .handler_timeout(LONG)
         .suspend_for(SHORT);
     let handle = move || {
+        DELIVERED.lock().push(case);
         let repair = repair.clone();
         async move {
             if case.fails_with_reason() && !repair.is_cancelled() {
@@ -118,9 +123,11 @@ async fn start_polling(client: &Client, case: Case, repair: CancellationToken) -
     let worker = consumer.clone();
     tokio::spawn(async move {
         while case == Case::PollIsNotCommitted && worker.poll(LONG).await.is_ok() {
+            DELIVERED.lock().push(case);
             repair.cancelled().await;
         }
         while let Some(message) = worker.messages().next().await {
+            DELIVERED.lock().push(case);
             repair.cancelled().await;
             message.ack();
         }
@@ -142,6 +149,7 @@ async fn start_receiver(client: &Client, case: Case, repair: CancellationToken) 
     tokio::spawn(async move {
         while let Some(received) = messages.next().await {
             let Ok(message) = received else { continue };
+            DELIVERED.lock().push(case);
             if case == Case::ReceiverHolds || repair.is_cancelled() {
                 repair.cancelled().await;
                 _ = message.ack().await;
@@ -192,15 +200,24 @@ async fn every_kind_of_consumer_reports_a_stuck_message_until_it_is_done() {
     let start = async |case| (case, start(&scene.client, case, repair.clone()).await);
     let consumers = join_all(Case::all().into_iter().map(start)).await;
 
+    // A receive that times out by the moved clock loses its message, which then stays invisible for an hour.
+    WAIT.until_async("all have their messages", async || {
+        let delivered = DELIVERED.lock();
+        Case::all().iter().all(|case| delivered.contains(case))
+    })
+    .await;
+
+    // The clock moves only until all stalls are due, because it also cuts short the requests that confirm them.
+    let mut steps = 0..50;
     let mut silent = consumers.clone();
     WAIT.attempt_async(async || {
         silent.retain(|(case, status)| {
             stall_reason(status())
                 .is_none_or(|reason| reason.contains(REASON) != case.fails_with_reason())
         });
-        tokio::time::pause();
-        tokio::time::advance(Duration::from_millis(1500)).await;
-        tokio::time::resume();
+        if steps.next().is_some() {
+            let_pass(Duration::from_millis(1500)).await;
+        }
         silent.is_empty()
     })
     .await;
