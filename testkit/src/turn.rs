@@ -85,11 +85,17 @@ fn wait_for_turn(weight: usize) -> Turn {
     Turn { weight }
 }
 
-/// For how long the cores have been idle or have waited for a disk, together. `None` except on Linux.
+/// For how long the cores together have been idle, have waited for a disk, or have run programs of low priority. `None`
+/// except on Linux.
 fn idle_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    // The line begins with `cpu user nice system idle iowait`, in hundredths of a second.
-    let fields = stat.split_whitespace().skip(4).take(2);
-    let ticks: Option<u64> = fields.map(|field| field.parse::<u64>().ok()).sum();
-    Some(Duration::from_millis(ticks? * 10))
+    // The first line has the word `cpu`, and times in hundredths of a second.
+    let fields = stat
+        .split_whitespace()
+        .skip(1)
+        .map_while(|field| field.parse().ok());
+    let [_user, nice, _system, idle, iowait, ..] = Vec::<u64>::from_iter(fields)[..] else {
+        return None;
+    };
+    Some(Duration::from_millis((nice + idle + iowait) * 10))
 }

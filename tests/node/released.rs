@@ -58,11 +58,11 @@ fn a_plain_folder_of_a_release_opens_with_its_messages_keys_and_dropped_topic() 
         };
         assert_eq!(bodies("topic consume Kept --each body"), messages(1..=60));
         assert_eq!(
-            bodies("topic consume Kept -g readers --max 20 --each body"),
+            bodies("topic consume Kept -g readers --max 20 --idle 60 --each body"),
             messages(41..=60)
         );
         assert_eq!(
-            bodies("topic consume Old -g billing --max 1 --each body"),
+            bodies("topic consume Old -g billing --max 1 --idle 60 --each body"),
             ["unread"]
         );
         machines.node(0).stop();
@@ -92,7 +92,7 @@ fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression(
         let bodies = |line: &str| Vec::from_iter(machines.ok(line).lines().map(str::to_owned));
         assert_eq!(bodies("topic consume Kept --each body"), messages(1..=60));
         assert_eq!(
-            bodies("topic consume Kept -g readers --max 20 --each body"),
+            bodies("topic consume Kept -g readers --max 20 --idle 60 --each body"),
             messages(41..=60)
         );
         let as_shop = |line: &str| {
@@ -100,7 +100,7 @@ fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression(
                 "{line} --access-key shop --secret-key secret-of-shop --tls-ca cluster.ca.pem"
             ))
         };
-        let filtered = as_shop("topic consume Invoices -g billing --max 1 --each body");
+        let filtered = as_shop("topic consume Invoices -g billing --max 1 --idle 60 --each body");
         assert_eq!(filtered.out, "{\"total\":150}\n", "{filtered:?}");
         assert_eq!(as_shop("topic produce Invoices {}").status, 0);
         assert_eq!(as_shop("topic produce Kept forbidden").status, 3);
