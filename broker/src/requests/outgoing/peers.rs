@@ -468,7 +468,7 @@ impl Peers for RemotePeers {
                 .map_or(Some(Vec::new()), |text| epoch_history::decode(text));
             Ok(LogHistory {
                 range: log_range_in(&stats)?,
-                epochs: epochs.ok_or_else(|| malformed_answer("its answer has invalid epochs"))?,
+                epochs: epochs.ok_or_else(|| malformed_answer("no log can have its epochs"))?,
             })
         })
     }
