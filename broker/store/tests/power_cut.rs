@@ -874,3 +874,20 @@ fn a_file_that_a_killed_start_has_left_short_does_not_set_the_size_of_files() {
         });
     }
 }
+
+/// Below the checkpoint's entered offset, a record whose queue has no files counts as deleted.
+#[test]
+fn messages_in_the_place_of_lost_ones_are_not_taken_for_those_of_a_deleted_topic() {
+    let mut world = World::new(FlushDiskType::AsyncFlush, Setup::PLAIN);
+    world.config.flush_interval_commit_log_ms = 3_600_000;
+    world.happen(&Event::Reopen);
+    // The checkpoint covers the entry of a message that the cut then takes.
+    world.append(&vec![(2, 0, 1_000)]);
+    world.dispatched();
+    world.work(&Work::FlushQueues).unwrap();
+    world.happen(&Event::Cut(Kept::NOTHING));
+    world.happen(&Event::Kill);
+    world.store().log_store().checkpoint().write().unwrap();
+    world.happen(&Event::Kill);
+    assert_eq!(queue_of(world.store(), TOPICS[0], 0).len(), 1);
+}

@@ -376,12 +376,15 @@ fn open_checkpoint(
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
     // Write the file at once in two cases. First, if it has an offset beyond the log's end: after a crash, new records
-    // below that offset would wrongly count as flushed or confirmed.
-    let is_too_high = old_checkpoint
-        .flushed_offset
-        .unwrap_or(0)
-        .max(recovered.confirmed)
-        > end;
+    // below that offset would wrongly count as flushed, as confirmed, or as records of a deleted queue.
+    let is_too_high = [
+        old_checkpoint.flushed_offset,
+        old_checkpoint.dispatched_offset,
+        old_checkpoint.entered_offset,
+        Some(recovered.confirmed),
+    ]
+    .into_iter()
+    .any(|offset| offset > Some(end));
     // Second, if it has no `flushed_offset`: the next recovery could not recognise a torn tail, and would take the
     // store for RocketMQ's and ignore the files `damaged` and `epochs`.
     let lacks_offset = old_checkpoint.flushed_offset.is_none();
