@@ -228,9 +228,7 @@ impl ServerHandle {
                 connection.close(CloseReason::Shutdown);
             }
         }
-        // Close any connection that was accepted after the list above was taken.
-        for connection in self.registry.connections() {
-            connection.close(CloseReason::Shutdown);
+        for connection in &connections {
             connection.closed().await;
         }
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -274,19 +272,18 @@ impl<S: Service> Inner<S> {
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let local = canonical_addr(stream.local_addr()?);
-        if let Some((connection, registration)) = self.admit(listener, peer, local) {
-            tokio::spawn(self.clone().serve(connection, registration, stream));
-        }
+        let (connection, registration) = self.admit(listener, peer, local)?;
+        tokio::spawn(self.clone().serve(connection, registration, stream));
         Ok(())
     }
 
-    /// Registers a new connection, unless the limit is reached.
+    /// Registers a new connection, unless the limit is reached or the server stops.
     fn admit(
         &self,
         listener: usize,
         peer: SocketAddr,
         local: SocketAddr,
-    ) -> Option<(Connection, RegistrationGuard)> {
+    ) -> io::Result<(Connection, RegistrationGuard)> {
         let connection = Connection::new(ConnectionParams {
             listener,
             latencies: self.latencies.get().cloned(),
@@ -296,10 +293,18 @@ impl<S: Service> Inner<S> {
         });
         let Some(registration) = self.registry.add(&connection) else {
             self.record_refusal(peer);
-            return None;
+            let limit = self.registry.limits().connections;
+            return Err(io::Error::other(format!(
+                "it has {limit} connections, no more are allowed (maxConnections)"
+            )));
         };
+        // Checked after the registration, so that a shutdown either finds the connection or is noticed here. Otherwise
+        // the stopped service would go on answering this client.
+        if self.stop.is_cancelled() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        Some((connection, registration))
+        Ok((connection, registration))
     }
 
     async fn serve(
@@ -361,18 +366,7 @@ impl<S: Service> Inner<S> {
 
 impl<S: Service> AcceptPipe for Inner<S> {
     fn accept_pipe(self: Arc<Self>, pipe: DuplexStream, peer: SocketAddr) -> io::Result<()> {
-        let Some((connection, registration)) = self.admit(0, peer, in_memory::PLACEHOLDER_ADDRESS)
-        else {
-            let limit = self.registry.limits().connections;
-            return Err(io::Error::other(format!(
-                "it has {limit} connections, no more are allowed (maxConnections)"
-            )));
-        };
-        // Checked after the registration, so that a shutdown either finds the connection or is noticed here.
-        if self.stop.is_cancelled() {
-            connection.end(&CloseReason::Shutdown);
-            return Err(io::ErrorKind::ConnectionRefused.into());
-        }
+        let (connection, registration) = self.admit(0, peer, in_memory::PLACEHOLDER_ADDRESS)?;
         let service = self.service.clone();
         tokio::spawn(async move {
             Task::new(connection, service, SocketOrPipe::Right(pipe))
@@ -424,4 +418,24 @@ pub fn cannot_listen(addr: &impl std::fmt::Display, error: &io::Error) -> io::Er
         error.kind(),
         format!("cannot listen on {addr}: {error}{remedy}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NoServerRequests;
+    use crate::service::ClientService;
+
+    #[tokio::test]
+    async fn a_connection_that_is_accepted_during_a_shutdown_is_not_served() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let service = Arc::new(ClientService(Arc::new(NoServerRequests)));
+        let server = Server::bind(ServerConfig::new(address), service).unwrap();
+        let inner = server.inner.clone();
+        let server = server.spawn();
+        let accepted = TcpStream::connect(server.local_addr()).await.unwrap();
+        server.shutdown(Duration::ZERO).await;
+        assert!(inner.spawn_connection(0, accepted, address).is_err());
+        assert_eq!(server.connection_count(), 0);
+    }
 }

@@ -87,9 +87,8 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
         .runtime
         .block_on(lab.cluster.restart_role(Role::Broker(0)))
         .unwrap();
-    WAIT.until("the filter after a restart", || {
-        scene.pull(lab.broker(0), ("G", "T"), 40) == (vec![0, 20], None)
-    });
+    WAIT.attempt(|| scene.pull(lab.broker(0), ("G", "T"), 40).1.is_none());
+    assert_eq!(scene.gets(0, "G", 40), [0, 20], "after a restart");
 
     for line in ["filterDelete f@1", "filterDelete f"] {
         assert!(lab.fails(line, 3).contains("in use by group G"));
