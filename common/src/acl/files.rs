@@ -106,6 +106,13 @@ impl FileStamp {
             ctime: (meta.ctime(), meta.ctime_nsec()),
         })
     }
+
+    /// The stamp of a file into which this server has just written `content`. `None` if somebody else has changed the
+    /// file while the write was being synced, so that the next poll reads that change.
+    pub(super) fn of_written(path: &Path, content: &[u8]) -> Option<Self> {
+        let stamp = Self::of(path).ok()?;
+        (fs::read(path).ok()? == content).then_some(stamp)
+    }
 }
 
 impl AccountFiles {
@@ -350,7 +357,7 @@ impl AccountFiles {
             .map_err(AclFileError::Refused)?;
         write_private_with_backup(&path, &content)?;
         if let Some(loaded) = updated_files.iter_mut().find(|loaded| loaded.path == path) {
-            loaded.stamp = FileStamp::of(&path).ok();
+            loaded.stamp = FileStamp::of_written(&path, &content);
         }
         self.loaded = updated_files;
         Ok(rules)
@@ -473,4 +480,20 @@ fn collect_yaml_files(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_that_follows_a_write_at_once_counts_as_a_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("users.json");
+        fs::write(&path, "written").unwrap();
+        let current = || FileStamp::of(&path).ok();
+        assert_eq!(FileStamp::of_written(&path, b"written"), current());
+        fs::write(&path, "edited").unwrap();
+        assert_ne!(FileStamp::of_written(&path, b"written"), current());
+    }
 }

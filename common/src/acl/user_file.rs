@@ -272,7 +272,7 @@ impl UserFile {
         }
         let content = json::encode_pretty(&UsersJson(users), Flavour::Fastjson);
         match write_private_with_backup(&self.path, &content) {
-            Ok(()) => self.stamp = FileStamp::of(&self.path).ok(),
+            Ok(()) => self.stamp = FileStamp::of_written(&self.path, &content),
             // The write failed, but the file already has the right users, and lacks only bookkeeping such as the
             // catalog version. Succeed, so that a read-only file stays usable.
             Err(error) if file_has_same_users => {
