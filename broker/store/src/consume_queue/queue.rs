@@ -19,7 +19,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -96,9 +96,6 @@ pub struct ConsumeQueue {
     pub(super) hidden_below: AtomicI64,
     /// The entries below this queue offset are synced.
     flushed: AtomicI64,
-    /// Whether stale bytes after the last entry were erased since the last flush. Until the erasure is synced, a power
-    /// cut could bring them back.
-    pub(super) erased: AtomicBool,
     pub(super) writer: Mutex<Writer>,
     tail: Mutex<Tail>,
 }
@@ -176,7 +173,6 @@ impl ConsumeQueue {
             low_watermark: AtomicI64::new(0),
             hidden_below: AtomicI64::new(0),
             flushed: AtomicI64::new(0),
-            erased: AtomicBool::new(false),
             writer: Mutex::new(Writer::new()),
             tail: Mutex::default(),
         }
@@ -589,11 +585,9 @@ impl ConsumeQueue {
         self.files.file_len() / ENTRY_BYTES
     }
 
-    /// Whether a flush is due: at least `min_entries` entries are unsynced, or stale bytes were erased since the last
-    /// flush.
+    /// Whether a flush is due: at least `min_entries` entries are unsynced.
     pub fn has_unflushed(&self, min_entries: i64) -> bool {
-        self.erased.load(Ordering::Acquire)
-            || self.max_offset() - self.flushed.load(Ordering::Acquire) >= min_entries.max(1)
+        self.max_offset() - self.flushed.load(Ordering::Acquire) >= min_entries.max(1)
     }
 
     /// Writes and syncs all entries and their extension units.
@@ -603,19 +597,15 @@ impl ConsumeQueue {
     pub fn flush(&self) -> Result<(), StoreError> {
         let written = self.write_for_flush()?;
         let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end.next);
-        // After an erasure, extend the synced range by one byte, so that it includes the file in which the erasure
-        // starts.
-        let extra_byte = i64::from(self.erased.load(Ordering::Acquire));
-        if flushed >= max && extra_byte == 0 {
+        if flushed >= max {
             return Ok(());
         }
         if let Some(files) = &self.ext_files {
             let end = self.writer.lock().ext.written();
             let from = self.ext_start(flushed)?.unwrap_or(0);
-            files.sync(from, end + extra_byte)?;
+            files.sync(from, end)?;
         }
-        self.files
-            .sync(flushed * ENTRY_BYTES, max * ENTRY_BYTES + extra_byte)?;
+        self.files.sync(flushed * ENTRY_BYTES, max * ENTRY_BYTES)?;
         self.set_flushed(written);
         Ok(())
     }
@@ -650,7 +640,6 @@ impl ConsumeQueue {
                 writer.synced = writer.synced.max(written.end);
             }
             self.flushed.fetch_max(written.end.next, Ordering::AcqRel);
-            self.erased.store(false, Ordering::Release);
         }
     }
 

@@ -231,15 +231,15 @@ impl ConsumeQueues {
     /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
     /// them. Queues whose files and messages are lost continue with their previous offset.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
-        let has_erased = AtomicBool::new(false);
+        let needs_sync = AtomicBool::new(false);
         self.try_for_each_queue(|q| {
-            has_erased.fetch_or(q.truncate(physical)?, Ordering::Relaxed);
+            needs_sync.fetch_or(q.truncate(physical)?, Ordering::Relaxed);
             Ok(())
         })?;
         let mut queue_list = self.queue_list.lock();
         // Recovery takes an entry as proof that the log once reached its record, so no power cut may bring the erased
         // ones back. If the truncation was requested, an interrupted attempt may have erased them without a sync.
-        if (has_erased.into_inner() || queue_list.is_truncating())
+        if (needs_sync.into_inner() || queue_list.is_truncating())
             && self.segment_io.disk.exists(self.folder())
         {
             self.sync_file_system()?;

@@ -385,7 +385,8 @@ impl ConsumeQueue {
     }
 
     /// Removes the entries of records that end after `physical_offset`, the new end of the log, and erases any stale
-    /// bytes after the queue's new end. Returns whether it has erased anything. The erasure is not synced.
+    /// bytes after the queue's new end. Returns whether the files may have an erasure that is not synced: this one, or
+    /// one of a run that crashed.
     pub(super) fn truncate(&self, physical_offset: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let keeps_all = writer.ends_by(physical_offset);
@@ -417,17 +418,14 @@ impl ConsumeQueue {
             self.resume_at(&mut writer, queue_offset)?;
         }
         let recovered = std::mem::take(&mut writer.on_disk);
-        self.erased
-            .fetch_or(recovered.follows_crash, Ordering::AcqRel);
         let must_erase = drops_entries || recovered.dirty || recovered.end > queue_offset;
         if must_erase {
             self.files.erase_from(queue_offset * ENTRY_BYTES)?;
             if let Some(files) = &self.ext_files {
                 files.erase_from(writer.ext.written())?;
             }
-            self.erased.store(true, Ordering::Release);
         }
-        Ok(must_erase)
+        Ok(must_erase || recovered.follows_crash)
     }
 
     /// Reads one entry, even if it is unwritten or lies beyond the queue's maximum offset.
