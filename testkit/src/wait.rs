@@ -120,3 +120,11 @@ pub async fn until_async<F: ConditionResult>(
 ) -> F::Value {
     DEFAULT_TIMEOUT.until_async(what, condition).await
 }
+
+/// Moves tokio's clock forward, by which brokers and clients measure their periods and time limits. The test needs a
+/// runtime with one thread.
+pub async fn let_pass(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}

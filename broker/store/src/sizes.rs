@@ -91,11 +91,13 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
 /// When a folder cannot be listed.
 pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option<u64>, StoreError> {
     let size = log_file_size(config, disk)?;
-    let longest = log_files(config, disk)?
-        .into_iter()
-        .map(|(_, len)| len)
-        .max();
-    Ok(longest.filter(|longest| (1..size).contains(longest)))
+    let longest = longest(&log_files(config, disk)?);
+    Ok((1..size).contains(&longest).then_some(longest))
+}
+
+/// The length of the longest file, or 0.
+fn longest(files: &[(i64, u64)]) -> u64 {
+    files.iter().map(|(_, len)| *len).max().unwrap_or(0)
 }
 
 /// Whether no file is longer than `size`, and every file starts at a multiple of it. Files may be shorter, because a
@@ -110,7 +112,7 @@ fn fits(size: u64, files: &[(i64, u64)]) -> bool {
 /// if that fits. If neither fits, the configured size.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let files = log_files(config, disk)?;
-    let longest = files.iter().map(|(_, len)| *len).max().unwrap_or(0);
+    let longest = longest(&files);
     let configured = config.mapped_file_size_commit_log;
     Ok(if fits(configured, &files) || !fits(longest, &files) {
         configured
@@ -141,7 +143,7 @@ fn queue_file_size(disk: &dyn Disk, folder: &Path, configured: u64) -> Result<u6
             }
         }
     }
-    let longest = files.iter().map(|(_, len)| *len).max().unwrap_or(0);
+    let longest = longest(&files);
     let is_single = files.iter().filter(|(_, len)| *len == longest).count() == 1;
     Ok(if longest == 0 || is_single && fits(configured, &files) {
         configured

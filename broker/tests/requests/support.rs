@@ -407,12 +407,7 @@ pub(crate) fn consumer(
     }
 }
 
-/// Moves tokio's clock forward, by which a broker measures its periods and time limits. The test needs a runtime with one thread.
-pub(crate) async fn let_pass(time: Duration) {
-    tokio::time::pause();
-    tokio::time::advance(time).await;
-    tokio::time::resume();
-}
+pub(crate) use minimq_testkit::wait::let_pass;
 
 pub(crate) fn records(answer: &Command) -> Vec<MessageView> {
     split_records(answer.body.clone())

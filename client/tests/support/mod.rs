@@ -233,12 +233,7 @@ pub async fn ends<T>(call: impl Future<Output = T>) -> T {
         .expect("the call ends")
 }
 
-/// Moves tokio's clock forward, by which the client measures its time limits. The test needs a runtime with one thread.
-pub async fn let_pass(time: Duration) {
-    tokio::time::pause();
-    tokio::time::advance(time).await;
-    tokio::time::resume();
-}
+pub use minimq_testkit::wait::let_pass;
 
 /// Runs `call`, and lets `time` pass once `is_stuck` holds. So a test can give a time limit that no busy machine
 /// reaches, and need not wait for it.
