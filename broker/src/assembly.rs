@@ -236,7 +236,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     });
     let positions = service!(Positions {
         uses [config, clock, store, log, topics, groups, offsets, clients, stats],
-        starts_empty [rewinds, new_queues, new_sets, losses],
+        starts_empty [new_sets, losses],
         is_master_away: master.watch_unreachable(),
     });
     let retention = service!(Retention {
@@ -246,7 +246,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let retries = service!(Retries {
         uses [config, identity, store, log, archive_reads, topics, groups, offsets, delay_levels,
             clients, stats, metadata],
-        starts_empty [dead_letter_lock, recent_letters],
+        starts_empty [dead_letter_lock, is_replaying, recent_letters],
     });
     let filters = service!(Filters {
         uses [config, clock, store, log, topics, deployed, retries],

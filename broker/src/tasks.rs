@@ -15,6 +15,7 @@ use crate::arrivals::ArrivalListener;
 use crate::base::{in_thread, sleep_unless_stopping};
 use crate::lag;
 use crate::requests::access::watch_access;
+use crate::requests::on_consumer_left;
 use crate::requests::outgoing::{AttachmentCheck, adopt_readers, keep_precompiling, send_notices};
 use crate::requests::revocation::enforce_revocations;
 use crate::retention::Tier;
@@ -187,7 +188,9 @@ async fn expire_clients(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
-        for connection in broker.clients.expire(now_ms) {
+        for (group, connection) in broker.clients.expire_members(now_ms) {
+            on_consumer_left(&broker, &group);
+            broker.notices.add(&group);
             tracing::info!(peer = %connection.peer(), "client without a heartbeat for 120 s, closed");
             connection.close(minimq_remoting::CloseReason::Requested(
                 "no heartbeat for 120 s",

@@ -351,10 +351,13 @@ fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
 fn a_seek_says_on_a_terminal_what_it_has_moved() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 2);
-    lab.ok("group create G");
     lab.ok("topic produce T a b c");
     lab.stored("T", 3);
-    let piped = lab.ok("group seek G --to start -t T");
+    assert_ne!(lab.line("group seek G --to start -t Typo").status, 0);
+    let first = lab.line("group seek G --to start -t T");
+    assert_has(&first.err, "there was no group G, so it is created");
+    assert_eq!(first.status, 0, "{first:?}");
+    let piped = first.out;
     assert!(piped.starts_with("#brokerName"), "{piped}");
     let shown = |line| on_terminal(lab.name_server(), line, "", true).1;
     assert!(!shown("group seek G --to end -t T --dry-run").contains("is moved"));

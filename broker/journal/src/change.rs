@@ -17,7 +17,7 @@ use crate::archive_change::{ArchiveEdit, ArchiveOwner};
 use crate::catalog_change::CatalogCopyEdit;
 use crate::compat_encoding::{from_compat_form, to_compat_form};
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, LateStart};
+use crate::group_change::{DroppedTopic, Fork, LateStart, Seek};
 use crate::in_flight_change::{PendingRun, Step};
 
 /// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
@@ -69,6 +69,10 @@ pub enum Change {
     LateStart(LateStart),
     /// A group no longer subscribes to a topic for which it has offsets, or does so again.
     DroppedTopic(DroppedTopic),
+    /// An operator has moved a group, or its consumers have followed.
+    Seek(Seek),
+    /// The log goes on after the loss of its end.
+    Fork(Fork),
     /// A queue gets a lock holder, or loses it.
     Lock {
         group: String,
@@ -186,6 +190,8 @@ impl Change {
             Self::Expiry(_)
             | Self::LateStart(_)
             | Self::DroppedTopic(_)
+            | Self::Seek(_)
+            | Self::Fork(_)
             | Self::QueueEnds { .. } => {
                 unreachable!("it is stored in disguise")
             }

@@ -1,4 +1,4 @@
-//! Backward-compatible encoding for six newer kinds of `Change`. Each is disguised as a change of an older kind, under
+//! Backward-compatible encoding for newer kinds of `Change`. Each is disguised as a change of an older kind, under
 //! a reserved name that no real group, topic or filter can have. Earlier releases apply such a change harmlessly,
 //! whereas an unknown kind would make them abandon the journal.
 //!
@@ -10,7 +10,7 @@ use minimq_archive::QueueRange;
 use crate::archive_change::ArchiveEdit;
 use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, LateStart};
+use crate::group_change::{DroppedTopic, Fork, LateStart, Seek};
 
 /// The reserved group whose offsets encode `QueueEnds`. In journal snapshots written by releases up to commit
 /// `5dcdc27`, the last change deletes this group's offsets again.
@@ -19,6 +19,10 @@ pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 const LATE_START_GROUP: &str = "minimq.lateStart";
 /// The reserved group whose `OffsetsDeleted` encodes a `DroppedTopic`.
 const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
+/// The reserved group whose `OffsetsDeleted` encodes a `Seek`.
+const SEEK_GROUP: &str = "minimq.seek";
+/// The reserved group whose `OffsetsDeleted` encodes a `Fork`.
+const FORK_GROUP: &str = "minimq.fork";
 /// Prefix of the filter name in a `FilterDeleted` that encodes an `ExpiryEdit`.
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
 /// Suffix of the topic name in a low watermark change that encodes `ArchiveEdit::Purged`.
@@ -29,20 +33,20 @@ const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.
 pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
+    let as_text = |group: &str, text| Change::OffsetsDeleted {
+        group: group.to_owned(),
+        topic: Some(text),
+    };
     Some(match change {
         Change::QueueEnds { topic, ends } => Change::Offsets {
             group: QUEUE_ENDS_GROUP.into(),
             topic: topic.clone(),
             queues: ends.clone(),
         },
-        Change::LateStart(start) => Change::OffsetsDeleted {
-            group: LATE_START_GROUP.to_owned(),
-            topic: Some(start.to_text()),
-        },
-        Change::DroppedTopic(dropped) => Change::OffsetsDeleted {
-            group: DROPPED_TOPIC_GROUP.to_owned(),
-            topic: Some(dropped.to_text()),
-        },
+        Change::LateStart(start) => as_text(LATE_START_GROUP, start.to_text()),
+        Change::DroppedTopic(dropped) => as_text(DROPPED_TOPIC_GROUP, dropped.to_text()),
+        Change::Seek(seek) => as_text(SEEK_GROUP, seek.to_text()),
+        Change::Fork(fork) => as_text(FORK_GROUP, fork.to_text()),
         Change::Expiry(edit) => {
             Change::FilterDeleted(format!("{EXPIRY_PREFIX}{}", edit.to_text()), 0)
         }
@@ -80,12 +84,16 @@ pub(crate) fn from_compat_form(stored: &Change) -> Option<Change> {
             topic: topic.clone(),
             ends: queues.clone(),
         },
-        Change::OffsetsDeleted { group, topic } if group == LATE_START_GROUP => {
-            Change::LateStart(LateStart::parse(topic.as_deref()?)?)
-        }
-        Change::OffsetsDeleted { group, topic } if group == DROPPED_TOPIC_GROUP => {
-            Change::DroppedTopic(DroppedTopic::parse(topic.as_deref()?)?)
-        }
+        Change::OffsetsDeleted {
+            group,
+            topic: Some(text),
+        } => match group.as_str() {
+            LATE_START_GROUP => Change::LateStart(LateStart::parse(text)?),
+            DROPPED_TOPIC_GROUP => Change::DroppedTopic(DroppedTopic::parse(text)?),
+            SEEK_GROUP => Change::Seek(Seek::parse(text)?),
+            FORK_GROUP => Change::Fork(Fork::parse(text)?),
+            _ => return None,
+        },
         Change::FilterDeleted(name, _) => {
             Change::Expiry(ExpiryEdit::parse(name.strip_prefix(EXPIRY_PREFIX)?)?)
         }

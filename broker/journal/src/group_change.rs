@@ -1,4 +1,4 @@
-//! Changes of what is known about a consumer group in a topic. They are stored as text: see `compat_encoding`.
+//! Changes of what is known about the positions of consumer groups. They are stored as text: see `compat_encoding`.
 
 use std::collections::BTreeSet;
 
@@ -68,6 +68,59 @@ impl LateStart {
             group: lines.next()?,
             at_ms: lines.next()?.parse().ok(),
             confirming_sets: lines.collect(),
+        })
+    }
+}
+
+/// The queues of a topic in which an operator has moved a group, and whose consumers have yet to follow. As a change, it
+/// adds queues to these, or removes some.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seek {
+    pub group: String,
+    pub topic: String,
+    pub queue_ids: BTreeSet<i32>,
+    /// False in a change that removes the queues.
+    pub is_pending: bool,
+}
+
+impl Seek {
+    /// Encodes the change as four lines: whether it is pending, the queue ids, topic and group.
+    pub(crate) fn to_text(&self) -> String {
+        let ids = Vec::from_iter(self.queue_ids.iter().map(i32::to_string)).join(" ");
+        format!("{}\n{ids}\n{}\n{}", self.is_pending, self.topic, self.group)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.splitn(4, '\n');
+        Some(Self {
+            is_pending: lines.next()?.parse().ok()?,
+            queue_ids: (lines.next()?.split_whitespace())
+                .map(|id| id.parse().ok())
+                .collect::<Option<_>>()?,
+            topic: lines.next()?.to_owned(),
+            group: lines.next()?.to_owned(),
+        })
+    }
+}
+
+/// A point from which a master has continued a log that had once been longer. Consumers may have read the lost messages,
+/// whose queue offsets are now given to others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fork {
+    pub log_offset: i64,
+    pub at_ms: i64,
+}
+
+impl Fork {
+    pub(crate) fn to_text(self) -> String {
+        format!("{}\n{}", self.log_offset, self.at_ms)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split('\n').map(|line| line.parse().ok());
+        Some(Self {
+            log_offset: numbers.next()??,
+            at_ms: numbers.next()??,
         })
     }
 }

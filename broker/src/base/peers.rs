@@ -173,6 +173,9 @@ pub(crate) trait Peers: Send + Sync {
         is_first_contact: bool,
     ) -> Call<TopicReaders>;
 
+    /// Tells another master that a new group has started here with the messages of the last `age_ms`.
+    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()>;
+
     /// A group's consumed offsets in a topic at another broker.
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats>;
 

@@ -344,9 +344,13 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Marks the consumers' offsets for a deleted topic as stale, and ends their long polls.
+    /// Forgets which groups read a deleted topic at other sets, and ends its long polls.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
-        self.positions.mark_offsets_stale(deleted_topic);
+        let new_sets = &self.positions.new_sets;
+        new_sets
+            .deleted_topics
+            .lock()
+            .insert(deleted_topic.to_owned());
         self.pulls.resume_polls_of_topic(deleted_topic);
     }
 

@@ -15,7 +15,7 @@ mod subscription;
 pub(crate) use filter_servers::FilterServerRegistry;
 pub use notices::Notices;
 pub(crate) use pending_requests::{Admission, PendingRequests};
-pub(crate) use registry::MemberTopic;
 pub use registry::{ClientRegistry, GroupView, Member};
+pub(crate) use registry::{MemberTopic, Membership};
 pub use subscription::Subscription;
 pub(crate) use subscription::{check_expression_type, compile_request_filter};

@@ -110,8 +110,6 @@ struct ConsumerGroup {
     members: HashMap<u64, Member>,
     /// The memory charged for each member's list of topics.
     topic_list_charges: HashMap<u64, Charge>,
-    /// Topic → queue id → the offset at which a consumer started, for queues that had no committed offset then.
-    start_offsets: HashMap<String, BTreeMap<i32, i64>>,
 }
 
 /// A consumer group as it is now.
@@ -137,12 +135,29 @@ struct Tables {
     producer_clients: HashMap<Arc<str>, Member>,
     /// For request-reply messaging: client id → the connection on which it sent a request, and the reverse map. Needed
     /// because a client may send a request before its first heartbeat.
-    requesters: HashMap<Arc<str>, Connection>,
+    requesters: HashMap<Arc<str>, Requester>,
     requester_by_connection: HashMap<u64, Arc<str>>,
     /// Connection → the names of its groups, each with the charge for that membership.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
     /// The memory in use, limited by `maxSubscriptionBytes`.
     bytes: ByteCount,
+}
+
+/// Where a member of a consumer group keeps its offsets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Membership {
+    /// A push consumer of a clustering group stores them at the broker.
+    SharesOffsets,
+    /// It broadcasts, or its application pulls by itself.
+    MayKeepOwnOffsets,
+}
+
+/// The connection on which a client has sent a request that expects a reply.
+#[derive(Debug)]
+struct Requester {
+    connection: Connection,
+    /// The access key with which it has signed.
+    account: Option<String>,
 }
 
 /// What a registration has changed.
@@ -275,10 +290,6 @@ impl ClientRegistry {
             .subscriptions
             .retain(|topic, _| topics.contains(topic));
         changed.membership |= group.subscriptions.len() != before;
-        let subscriptions = &group.subscriptions;
-        group
-            .start_offsets
-            .retain(|topic, _| subscriptions.contains_key(topic));
         changed
     }
 
@@ -338,6 +349,12 @@ impl ClientRegistry {
 
     /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed.
     pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
+        let expired = self.expire_members(now_ms).into_iter();
+        expired.map(|(_, connection)| connection).collect()
+    }
+
+    /// As [`Self::expire`], with the group that each connection has left.
+    pub(crate) fn expire_members(&self, now_ms: i64) -> Vec<(String, Connection)> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
         let is_expired = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;
@@ -356,9 +373,6 @@ impl ClientRegistry {
             tables.remove_consumer(group, connection.id());
         }
         silent
-            .into_iter()
-            .map(|(_, connection)| connection)
-            .collect()
     }
 
     /// A consumer group that is online.
@@ -404,25 +418,31 @@ impl ClientRegistry {
         self.tables.read().consumers.get(group)?.from_where
     }
 
-    /// Records the offset at which a consumer starts in a queue that has no committed offset. `member` is (group,
-    /// connection id). Non-members are ignored, because admin tools query offsets too.
-    pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
-        let mut tables = self.tables.write();
-        let (group, connection) = member;
-        if let Some(group) = tables.consumers.get_mut(group)
-            && group.members.contains_key(&connection)
-            && group.subscriptions.contains_key(topic)
-        {
-            let queues = group.start_offsets.entry(topic.to_owned()).or_default();
-            queues.insert(queue_id, offset);
-        }
+    /// Whether a group is online, and each of its members gets all messages.
+    pub(crate) fn broadcasts(&self, group: &str) -> bool {
+        let tables = self.tables.read();
+        let model = tables.consumers.get(group).and_then(|group| group.model);
+        model == Some(MessageModel::Broadcasting)
     }
 
-    /// The start offset that `begins` has recorded for a queue, if any.
-    pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+    /// As [`Self::subscribes`], but false for a broadcasting group, whose members keep their own offsets.
+    pub(crate) fn commits_in(&self, group: &str, topic: &str) -> Option<bool> {
+        Some(self.subscribes(group, topic)? && !self.broadcasts(group))
+    }
+
+    /// `None` if the connection is no member of the consumer group.
+    pub(crate) fn membership(&self, group: &str, connection: u64) -> Option<Membership> {
         let tables = self.tables.read();
-        let start_offsets = &tables.consumers.get(group)?.start_offsets;
-        start_offsets.get(topic)?.get(&queue_id).copied()
+        let group = tables.consumers.get(group)?;
+        let shares_offsets = group.model != Some(MessageModel::Broadcasting)
+            && group.consume_type != Some(ConsumeType::ConsumeActively);
+        group
+            .members
+            .contains_key(&connection)
+            .then_some(match shares_offsets {
+                true => Membership::SharesOffsets,
+                false => Membership::MayKeepOwnOffsets,
+            })
     }
 
     /// The topics for which an online group commits offsets to this broker: its subscribed topics. Empty for a
@@ -471,16 +491,37 @@ impl ClientRegistry {
         Some(tables.producer_clients.get(client_id)?.connection.clone())
     }
 
-    /// Records where to deliver the replies to a client's request-reply messages. A client id stays with its first
-    /// connection while that is open, and a connection has at most one client id.
-    pub(crate) fn register_requester(&self, client_id: &str, connection: &Connection) {
-        if self.requester_connection(client_id).is_some() {
+    /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client id.
+    ///
+    /// The broker may not have noticed that a client's old connection is dead, so a new one takes over. It must have the
+    /// same account, and a heartbeat with the client id: a responder that passes a request on names the id too.
+    pub(crate) fn register_requester(
+        &self,
+        client_id: &str,
+        connection: &Connection,
+        account: Option<&str>,
+    ) {
+        let keeps_id = |tables: &Tables| {
+            let by_heartbeat = tables.producer_clients.get(client_id);
+            let is_client =
+                by_heartbeat.is_some_and(|member| member.connection.id() == connection.id());
+            tables.requesters.get(client_id).is_some_and(|known| {
+                let takes_over = is_client && known.account.as_deref() == account;
+                known.connection.id() == connection.id()
+                    || !known.connection.is_closed() && !takes_over
+            })
+        };
+        if keeps_id(&self.tables.read()) {
             return;
         }
         let mut tables = self.tables.write();
         let client = Arc::<str>::from(client_id);
         tables.forget_requester(connection.id());
-        tables.requesters.insert(client.clone(), connection.clone());
+        let requester = Requester {
+            connection: connection.clone(),
+            account: account.map(str::to_owned),
+        };
+        tables.requesters.insert(client.clone(), requester);
         tables
             .requester_by_connection
             .insert(connection.id(), client);
@@ -492,8 +533,8 @@ impl ClientRegistry {
         tables
             .requesters
             .get(client_id)
+            .map(|requester| requester.connection.clone())
             .filter(|connection| !connection.is_closed())
-            .cloned()
     }
 
     /// Consumer groups online that subscribe a topic.
@@ -624,7 +665,7 @@ impl Tables {
             && self
                 .requesters
                 .get(&client)
-                .is_some_and(|known| known.id() == connection)
+                .is_some_and(|known| known.connection.id() == connection)
         {
             self.requesters.remove(&client);
         }

@@ -28,6 +28,7 @@ use std::time::Duration;
 use minimq_common::config::Config;
 use minimq_protocol::internal::health::Deployment;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
+use minimq_store::internal::may_have_lost_its_end;
 use minimq_store::{QueueOffset, Refusal as Shut, StoreError};
 use tokio::sync::{Notify, watch};
 
@@ -486,13 +487,8 @@ impl Replication {
     /// Brings the metadata tables up to date and makes them writable. `is_clean`: this broker has all that the old
     /// master had.
     fn take_over_tables(&self, is_clean: bool) -> Result<(), StoreError> {
-        let log_store = self.store.log_store();
         if self.role.uses_elections() {
             self.role.files.save_set_name(&self.identity.name);
-        }
-        if !is_clean {
-            // Record the queue ends, since consumers may have read messages that this broker lacks.
-            self.positions.rewinds.record_failover(log_store);
         }
         self.log.journal.catch_up()?;
         // The old master wrote no journal, so the tables did not come from the log, and must be reconciled with it.
@@ -506,6 +502,9 @@ impl Replication {
             self.complete_copied_tables();
         }
         self.lead_journal()?;
+        if !is_clean {
+            self.positions.record_fork();
+        }
         self.log.mark_caught_up();
         // Keep the offsets that consumers committed here while the master was unreachable.
         self.positions.adopt_commits_of_slave();
@@ -557,6 +556,11 @@ impl Replication {
             .journal
             .become_master(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
+        // If the log has grown since the start, it has got its end back from another member.
+        let recovered_end = self.store.log_store().report().end.get();
+        if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
+            self.positions.record_fork();
+        }
         // Consumer offsets may lie beyond the ends of their queues in two cases: they come from a file that is newer
         // than the log, or old log files were deleted, after which an earlier release may have lost the numbering of an
         // emptied queue.

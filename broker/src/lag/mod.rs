@@ -23,10 +23,10 @@ pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     topics
 }
 
-/// Whether the group is online but no longer subscribes to `topic`. A retry topic with unfinished messages still counts
+/// Whether the group is online but broadcasts, or no longer subscribes to `topic`. A retry topic with unfinished messages still counts
 /// as subscribed, since consumers in receive (pop) mode need not name it.
 pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
-    broker.clients.subscribes(group, topic) == Some(false)
+    broker.clients.commits_in(group, topic) == Some(false)
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
 }
 

@@ -230,12 +230,11 @@ pub(crate) fn topic_consumed_by(
 }
 
 /// Called after a member has left a consumer group. If it was the last, disables the group's filters until the group
-/// comes back, and stops tracking stale offsets held by its clients.
+/// comes back.
 pub(crate) fn on_consumer_left(broker: &Broker, group: &str) {
     if !broker.clients.is_online(group) {
         broker
             .registered_filters
             .group_gone(group, broker.clock.now_ms());
-        broker.positions.new_queues.forget_group(group);
     }
 }

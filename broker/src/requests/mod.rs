@@ -55,4 +55,5 @@ mod topics;
 mod transactions;
 mod users;
 
+pub(crate) use clients::on_consumer_left;
 pub(crate) use server::BrokerService;

@@ -9,27 +9,35 @@ use minimq_protocol::header::{
     GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest,
     GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
+    UpdateConsumerOffsetRequest,
 };
+use minimq_protocol::internal::{SEEK_FIELD, STARTED_MS_AGO_FIELD};
 use minimq_remoting::{CloseReason, Connection};
 use minimq_store::{QueueOffset, StoreError};
 
 use crate::base::Refusal;
-use crate::consume::positions::GroupQueue;
+use crate::consume::positions::{CommitKind, GroupQueue, Lookup};
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::reset::seek;
 
 /// Commits a group's offset (code 15).
-pub(crate) fn update(
-    cx: &RequestContext<'_, '_>,
-    request: &Command,
-) -> Result<PendingResponse, Refusal> {
-    let connection = cx.connection().id();
-    let change = cx
-        .broker
-        .positions
-        .commit(&request.header()?, connection, request.is_oneway())?;
-    Ok(PendingResponse::after(change, success(request)))
+pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
+    let header: UpdateConsumerOffsetRequest<'_> = request.header()?;
+    let change = if request.ext.contains(SEEK_FIELD) {
+        let target = [(header.queue_id, header.commit_offset)].into();
+        seek(cx.broker, (header.consumer_group, header.topic), &target)?
+    } else {
+        let kind = match request.is_oneway() {
+            true => CommitKind::Unconfirmed,
+            false => CommitKind::Confirmed,
+        };
+        let positions = &cx.broker.positions;
+        positions.commit(&header, &mut cx.session.reads, kind)?
+    };
+    PendingResponse::after(change, success(request)).send(cx.broker, request.id(), cx.answers);
+    Ok(())
 }
 
 /// Refuses an offset query by closing its connection, so that the consumer retries. RocketMQ's consumer would treat any
@@ -51,67 +59,37 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
-    let connection = cx.connection().id();
-    // The offset that a running consumer holds can become invalid: its topic is recreated (tracked by `new_queues`), or
-    // a failover shortens its queue (tracked by `rewinds`). The broker then distrusts that consumer's offsets. This
-    // query gives it a valid one, so both trackers can trust it again. `is_stale` is called only for its side effect:
-    // with offset 0, it records that the consumer has started afresh.
-    positions.new_queues.is_stale(queue, connection, 0);
-    positions.rewinds.mark_synced(queue, connection);
+    positions.record_query(&mut cx.session.reads, queue);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
-        return cx.run_blocking(request, move |broker, request| {
-            query_without_offset(broker, request, connection)
-        });
+        return cx.run_blocking(request, query_without_offset);
     };
     cx.ok_with(request.id(), &QueryConsumerOffsetResponse { offset });
     Ok(())
 }
 
-/// Answers a query for which there is no committed offset. The first rule that applies decides:
-///
-/// 1. With `setZeroIfNotFound=false`, the client wants no default: the answer is "not found".
-/// 2. If the queue may have been added after the group began to read the topic, the group starts at its first message.
-/// 3. If the queue is so young that all its messages are still in memory, the group starts at offset 0.
-/// 4. Otherwise the answer is "not found", and the client chooses where to start.
-fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
+/// Answers a query for which there is no committed offset. After "not found", the client chooses where to start. With
+/// `setZeroIfNotFound=false` it always does.
+fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
-    let group = header.consumer_group;
-    let topic = header.topic;
-    let queue_id = header.queue_id;
-    let topic_config = broker.topics.get(topic);
-    if let Some(topic_config) =
-        topic_config.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id))
+    let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
+    let age_ms = request.ext.get(STARTED_MS_AGO_FIELD);
+    if let Some(age_ms) = age_ms.and_then(|age| age.parse().ok()) {
+        let since_ms = broker.clock.now_ms().saturating_sub(age_ms);
+        broker.positions.start_as_announced(queue, since_ms)?;
+    } else if header.set_zero_if_not_found != Some(false)
+        && let Some(offset) = broker.positions.default_offset(queue)
     {
-        // If the group is new to the topic, remember which queues exist now, so that rule 2 does not count them as
-        // added.
-        broker
-            .positions
-            .record_first_start(group, topic, topic_config.read_queue_nums);
-        // The client commits no offset until it has consumed a message, so work out where it will start. `record_start`
-        // stores the time of a start that skips messages, and `begins` keeps the offset with the online group.
-        let start_offset = broker.positions.start_offset(group, topic, queue_id);
-        broker
-            .positions
-            .record_start(group, topic, queue_id, start_offset);
-        let member = (group, connection);
-        broker.clients.begins(member, topic, queue_id, start_offset);
-        if header.set_zero_if_not_found != Some(false)
-            && broker.positions.is_added_queue(group, topic, queue_id)
-        {
-            return Ok(success(request).with_header(&QueryConsumerOffsetResponse {
-                offset: start_offset,
-            }));
-        }
-    }
-    if header.set_zero_if_not_found != Some(false)
-        && broker.positions.is_fully_in_memory(topic, queue_id)
-    {
-        return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: 0 }));
+        return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset }));
     }
     Err(Refusal::new(
         response::QUERY_NOT_FOUND,
         "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
     ))
+}
+
+fn record_lookup(cx: &mut RequestContext<'_, '_>, queue: (&str, i32), lookup: Lookup) {
+    let positions = &cx.broker.positions;
+    positions.record_lookup(&mut cx.session.reads, queue, lookup);
 }
 
 /// Returns a queue's end offset (code 30).
@@ -122,6 +100,7 @@ pub(crate) fn max_offset(
     let header: GetMaxOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
     let offset = reader.max_offset(header.topic, header.queue_id).get();
+    record_lookup(cx, (header.topic, header.queue_id), Lookup::End(offset));
     cx.ok_with(request.id(), &GetMaxOffsetResponse { offset });
     Ok(())
 }
@@ -134,6 +113,7 @@ pub(crate) fn min_offset(
     let header: GetMinOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
     let offset = reader.min_offset(header.topic, header.queue_id).get();
+    record_lookup(cx, (header.topic, header.queue_id), Lookup::Start);
     cx.ok_with(request.id(), &GetMinOffsetResponse { offset });
     Ok(())
 }
@@ -143,7 +123,17 @@ pub(super) fn store_read_refusal(error: &StoreError) -> Refusal {
 }
 
 /// Finds a queue offset by store time (code 29).
-pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
+pub(crate) fn search(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
+    let header: SearchOffsetRequest<'_> = request.header()?;
+    record_lookup(
+        cx,
+        (header.topic, header.queue_id),
+        Lookup::Time(header.timestamp),
+    );
+    cx.run_blocking(request, search_store)
+}
+
+fn search_store(broker: &Arc<Broker>, request: &Command) -> Handled {
     let SearchOffsetRequest {
         topic,
         queue_id,

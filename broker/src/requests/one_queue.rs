@@ -16,7 +16,7 @@ use crate::state::Step;
 
 use super::context::{PendingResponse, success};
 use super::reset::{
-    check_group_exists, check_offset, check_queue_exists, check_versions, notify_members,
+    check_group_exists, check_offset, check_queue_exists, check_versions, notify_members, seek,
 };
 
 /// The failure reason that is stored with a dead letter made by this request.
@@ -49,7 +49,7 @@ pub(crate) fn move_queue_offset(
                 .retries
                 .dead_letter(group, position, Attempts::OneMore, DEAD_LETTER_REASON)?;
     }
-    let log_end = if let Some(cursor) = broker
+    let change = if let Some(cursor) = broker
         .positions
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
@@ -65,17 +65,10 @@ pub(crate) fn move_queue_offset(
         } else {
             vec![Step::Reset(header.to)]
         };
-        broker.receives.move_pop_position(
-            group,
-            topic,
-            steps.into_iter().map(|step| (queue_id, step)).collect(),
-        )?
+        let steps = steps.into_iter().map(|step| (queue_id, step)).collect();
+        durability.for_change_ending_at(broker.receives.move_pop_position(group, topic, steps)?)
     } else {
-        let mut writer = broker.log.writer()?;
-        broker
-            .positions
-            .write_offset(&mut writer, (group, topic, queue_id), header.to)?;
-        writer.end()
+        seek(broker, (group, topic), &[(queue_id, header.to)].into())?
     };
     // Send the members an ordinary reset notification that lists only this queue.
     let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);
@@ -88,15 +81,11 @@ pub(crate) fn move_queue_offset(
         queue_id: None,
         offset: None,
     };
-    let body = ResetOffsetBody { offset_table }.to_wire();
-    notify_members(&members, &notice, &body);
+    notify_members(&members, &notice, &ResetOffsetBody { offset_table });
     let from = header.from;
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
-    Ok(PendingResponse::after(
-        durability.for_change_ending_at(log_end),
-        success(request),
-    ))
+    Ok(PendingResponse::after(change, success(request)))
 }
 
 /// Checks that the group can be moved, that `header.to` is within the queue, and that the group really is at

@@ -15,9 +15,10 @@ use tokio::time::Instant;
 use crate::base::{Refusal, spawn};
 use crate::clients::Admission;
 use crate::config::BrokerConfig;
+use crate::consume::positions::{GroupQueue, Redirect};
 use crate::consume::pull::{LongPoll, PullPlan, PullRead, PullRequest, read_refusal, status_name};
 
-use super::context::RequestContext;
+use super::context::{RequestContext, Session};
 
 /// Upper limit on the time for which a long poll waits for messages.
 const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
@@ -41,6 +42,8 @@ enum Outcome {
     Throttled,
     /// This slave's queues may be outdated, so the consumer gets no messages and keeps its offset.
     Withheld,
+    /// The consumer gets no messages, and is told to go on at this offset.
+    Suggested(i64),
     /// The read has failed, or there is no room for another long poll's filter.
     Refused(Refusal),
 }
@@ -52,15 +55,17 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
     let header: PullMessageRequest<'_> = command.header()?;
     let request = PullRequest {
         for_group: command.ext.get(FOR_GROUP),
-        connection: cx.answers.connection().id(),
         peer,
         rights: &cx.rights,
         header: &header,
     };
+    let Session {
+        pull_stats, reads, ..
+    } = cx.session;
     let mut plan = cx
         .broker
         .pulls
-        .begin(&request, &mut cx.session.pull_stats, &config)?;
+        .begin(&request, pull_stats, reads, &config)?;
     let outcome = decide(cx, &command, &header, &config, &mut plan);
     respond(cx, command.id(), &config, plan, outcome);
     Ok(())
@@ -78,6 +83,9 @@ fn decide(
     if must_withhold_messages(cx, plan) {
         return Outcome::Withheld;
     }
+    if let Some(Redirect::Suggest(offset)) = plan.redirect {
+        return Outcome::Suggested(offset);
+    }
     let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
     let timeout = poll_timeout(header, config);
     plan.waits_until = may_wait.then(|| Instant::now() + timeout);
@@ -86,7 +94,7 @@ fn decide(
         .get(FOR_ACCOUNT)
         .filter(|_| is_filter_server(&cx.rights, config))
         .map(Into::into);
-    if plan.is_throttled(pulls, config) {
+    if plan.redirect.is_none() && plan.is_throttled(pulls, config) {
         return Outcome::Throttled;
     }
     let fetched = match plan.read(pulls, Blocking::Refused) {
@@ -141,6 +149,9 @@ fn respond(
         Outcome::Withheld => {
             spawn(plan.redirect_after_delay(pulls.clone(), answers.later(id).held()))
         }
+        Outcome::Suggested(offset) => {
+            spawn(plan.suggest_offset(pulls.clone(), answers.later(id).held(), offset))
+        }
         Outcome::Refused(refusal) => answers.answer(id, refusal.to_answer(id)),
     }
 }
@@ -154,8 +165,8 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
     Duration::from_millis(timeout_ms.clamp(0, MAX_POLL_TIMEOUT_MS) as u64)
 }
 
-/// Whether this is a slave that must not serve the group. Either it has yet to catch up with its master, or it may have
-/// fallen behind again while it forwards the group's offset commits there.
+/// Whether this is a slave that must not serve the group. It has yet to catch up with its master, may have fallen
+/// behind again while it forwards the group's offset commits there, or knows that the group has to follow a seek.
 ///
 /// The master may have deleted and recreated the topic meanwhile. An offset from the old topic, committed there, would
 /// make the group skip messages of the new one.
@@ -163,7 +174,8 @@ fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool 
     let broker = cx.broker;
     let is_behind = broker.log.has_yet_to_catch_up()
         || broker.replication.may_be_outdated() && cx.session.forwarded.should_forward(broker);
-    is_behind && plan.needs_current_queue()
+    let queue = GroupQueue::new(plan.consumer_group(), &plan.topic, plan.queue_id);
+    (is_behind || broker.positions.leaves_seek_to_master(queue)) && plan.needs_current_queue()
 }
 
 /// Whether the caller has an account with which a filter server can register. Only such a caller may charge a pull to the quota

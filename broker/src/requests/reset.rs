@@ -1,20 +1,21 @@
 //! Admin requests that reset a consumer group's offsets, and that ask its clients for their offsets. For a group in
-//! pull mode, the broker computes the new offsets and sends them to the clients, which apply them. In receive mode
-//! (RocketMQ's POP), the broker tracks each delivery itself, so the reset is applied at the broker.
+//! pull mode, the broker stores the new offsets, and also sends them to the clients, so that push consumers drop what they
+//! have buffered. In receive mode (RocketMQ's POP), the broker tracks each delivery itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::body::{GetConsumerStatusBody, MessageQueue, ResetOffsetBody};
+use minimq_protocol::body::{ConsumeType, GetConsumerStatusBody, MessageQueue, ResetOffsetBody};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetConsumerStatusRequest, ResetOffsetRequest};
 use minimq_protocol::{Command, Language};
 
 use crate::base::Refusal;
 use crate::clients::Member;
+use crate::log::PendingChange;
 use crate::services::Broker;
-use crate::state::{MAX_QUEUES, Step};
+use crate::state::{MAX_QUEUES, QueueOffsets, Step};
 
 use super::context::{Handled, PendingResponse, success};
 use super::offsets::store_read_refusal;
@@ -53,11 +54,55 @@ pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
     }
 }
 
+/// Stores new offsets for a group that pulls, and makes its next pulls go there.
+pub(super) fn seek(
+    broker: &Broker,
+    (group, topic): (&str, &str),
+    targets: &QueueOffsets,
+) -> Result<PendingChange, Refusal> {
+    let durability = broker.log.capture_durability();
+    let mut writer = broker.log.writer()?;
+    broker
+        .positions
+        .seek(&mut writer, (group, topic), targets)?;
+    let change = durability.for_change_ending_at(writer.end());
+    drop(writer);
+    broker.pulls.end_polls_after_seek((group, topic), targets);
+    Ok(change)
+}
+
+/// Refuses a broadcasting group with members that only poll. They keep their own offsets, and RocketMQ's ignore notices.
+fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
+    let group = broker.clients.group(name);
+    let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
+    let mut members = polling.iter().flat_map(|group| &group.members);
+    // Only our client names the version of its library.
+    match members.find(|member| member.library_version.is_none()) {
+        Some(member) => Err(Refusal::error(format!(
+            "group {name} broadcasts, and its member {} polls with offsets of its own, which no broker can move: let the application seek",
+            member.client_id
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Offsets in the form that a client of this language reads.
+fn encode_for(language: Language, offsets: &ResetOffsetBody) -> Vec<u8> {
+    match language {
+        Language::Cpp => offsets.to_json_for_cpp(),
+        _ => offsets.to_wire(),
+    }
+}
+
 /// Sends new offsets to the members (code 220).
-pub(super) fn notify_members(members: &[Member], header: &ResetOffsetRequest<'_>, offsets: &[u8]) {
+pub(super) fn notify_members(
+    members: &[Member],
+    header: &ResetOffsetRequest<'_>,
+    offsets: &ResetOffsetBody,
+) {
     for member in members {
         let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
-            .with_body(offsets.to_vec())
+            .with_body(encode_for(member.language, offsets))
             .with_serialize(member.connection.peer_serialize());
         if let Err(error) = member.connection.oneway(notice) {
             tracing::warn!(client = %member.client_id, %error, "the reset did not reach a consumer");
@@ -162,31 +207,22 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
     let is_receive_mode = broker.receives.receive_mode(group, topic_name).is_some();
-    // Set if the broker stores the offsets itself: the log offset that must be durable before the answer.
-    let mut log_end = None;
     // The group is configured for receive mode, or has used it.
-    if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
+    let change = if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
-        log_end = Some(
-            broker
-                .receives
-                .move_pop_position(group, topic_name, steps.collect())?,
-        );
-    } else if members.is_empty() && only_queue.is_some() {
-        // No client is online to apply the reset. For a single queue, RocketMQ's admin tool treats the answer "not
-        // online" as a failure, so the broker stores the offset itself.
-        let mut writer = broker.log.writer()?;
-        for (queue, offset) in &table {
-            broker.positions.write_offset(
-                &mut writer,
-                (group, topic_name, queue.queue_id),
-                *offset,
-            )?;
-        }
-        log_end = Some(writer.end());
-    } else if members.is_empty() {
+        let receives = &broker.receives;
+        durability.for_change_ending_at(receives.move_pop_position(
+            group,
+            topic_name,
+            steps.collect(),
+        )?)
+    } else if broker.clients.broadcasts(group) {
+        check_broadcasters_follow(broker, group)?;
+        PendingChange::NONE
+    } else if members.is_empty() && only_queue.is_none() {
+        // Tools then store the offsets themselves. For a single queue, RocketMQ's would take this answer for a failure.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(
@@ -194,16 +230,16 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
                 header.timestamp
             ),
         ));
-    }
+    } else {
+        let targets = table
+            .iter()
+            .map(|(queue, offset)| (queue.queue_id, *offset));
+        seek(broker, (group, topic_name), &targets.collect())?
+    };
     let body = ResetOffsetBody {
         offset_table: table,
     };
-    let bytes = if command.language == Language::Cpp {
-        body.to_json_for_cpp()
-    } else {
-        body.to_wire()
-    };
-    notify_members(&members, &header, &bytes);
+    notify_members(&members, &header, &body);
     tracing::info!(
         group,
         topic = topic_name,
@@ -212,11 +248,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         offset = explicit_offset(&header),
         "offsets reset"
     );
-    let answer = success(command).with_body(bytes);
-    Ok(match log_end {
-        Some(log_end) => PendingResponse::after(durability.for_change_ending_at(log_end), answer),
-        None => answer.into(),
-    })
+    let answer = success(command).with_body(encode_for(command.language, &body));
+    Ok(PendingResponse::after(change, answer))
 }
 
 /// Collects the current offsets from a group's clients (code 223).

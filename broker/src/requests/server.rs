@@ -249,10 +249,10 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.run_blocking_with_rights(command, received_queues::received_queues)
         }
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
-        request::UPDATE_CONSUMER_OFFSET => cx.run_inline(&command, offsets::update),
+        request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
         request::GET_MAX_OFFSET => offsets::max_offset(cx, &command),
         request::GET_MIN_OFFSET => offsets::min_offset(cx, &command),
-        request::SEARCH_OFFSET_BY_TIMESTAMP => cx.run_blocking(command, offsets::search),
+        request::SEARCH_OFFSET_BY_TIMESTAMP => offsets::search(cx, command),
         request::GET_EARLIEST_MSG_STORETIME => {
             cx.run_blocking(command, offsets::earliest_store_time)
         }

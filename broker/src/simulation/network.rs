@@ -453,6 +453,10 @@ impl Peers for SimulatedPeers {
         self.if_reachable(broker, self.remote.readers(broker, topics, greets))
     }
 
+    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()> {
+        self.if_reachable(master, self.remote.announce_start(master, reader, age_ms))
+    }
+
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats> {
         self.if_reachable(broker, self.remote.progress(broker, reader))
     }

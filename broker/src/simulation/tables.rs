@@ -10,7 +10,7 @@ use crate::state::{Change, Step, Tables};
 /// Renders the tables as sorted lines, leaving out whatever may differ between replicas.
 pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
     // The pattern has no `..`, so a new table fails to compile until it is handled here. SQL filters are left out,
-    // because they are local to each broker.
+    // because they are local to each broker. So are forks, which a new master has before its journal does.
     let Tables {
         topics,
         low_watermarks,
@@ -22,6 +22,8 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         offsets,
         late_starts,
         dropped_topics,
+        seeks,
+        forks: _,
         locks,
         delay,
         ended_transactions,
@@ -64,6 +66,7 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         .chain(account_quotas.snapshot_items())
         .chain(late_starts.snapshot_items())
         .chain(dropped_topics.snapshot_items())
+        .chain(seeks.snapshot_items())
         .chain(in_flight.snapshot_items(usize::MAX))
         .flatten()
         .chain(timers.changes())

@@ -3,8 +3,8 @@
 //!
 //! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
 //! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
-//!   (topics that a group no longer subscribes to), and `late_starts` (groups that began after a topic's first
-//!   message).
+//!   (topics that a group no longer subscribes to), `late_starts` (groups that began after a topic's first
+//!   message), `seeks` (that consumers have yet to follow), and `forks` (where the log has lost its end).
 //! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
 //! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
 //!   `ages` (which allows for timestamps from a wrong clock).
@@ -22,6 +22,7 @@ mod dropped_topics;
 mod ended;
 mod expiry_terms;
 mod finished_timers;
+mod forks;
 mod groups;
 mod in_flight;
 mod in_flight_queue;
@@ -33,6 +34,7 @@ mod nested_map;
 mod offsets;
 mod ranges;
 mod retention_hours;
+mod seeks;
 mod table;
 mod tables;
 mod topics;
@@ -57,13 +59,14 @@ pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
     ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, RetentionPeriod, Step,
-    TIMERS_PER_BLOCK,
+    ExpiryEdit, Fork, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, RetentionPeriod, Seek,
+    Step, TIMERS_PER_BLOCK,
 };
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
 pub(crate) use retention_hours::topic_retention_hours;
+pub(crate) use seeks::seek_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
 pub use topics::TopicTable;

@@ -16,7 +16,16 @@ impl<V> Default for NestedMap<V> {
 
 impl<V: Clone> NestedMap<V> {
     pub(super) fn get(&self, outer: &str, inner: &str) -> Option<V> {
-        self.0.read().get(outer)?.get(inner).cloned()
+        self.read(outer, inner, V::clone)
+    }
+
+    pub(super) fn read<R>(
+        &self,
+        outer: &str,
+        inner: &str,
+        read: impl FnOnce(&V) -> R,
+    ) -> Option<R> {
+        self.0.read().get(outer)?.get(inner).map(read)
     }
 
     pub(super) fn values_of(&self, outer: &str) -> Vec<V> {

@@ -17,6 +17,7 @@ use super::dropped_topics::DroppedTopics;
 use super::ended::EndedTransactions;
 use super::expiry_terms::ExpiryTable;
 use super::finished_timers::FinishedTimers;
+use super::forks::Forks;
 use super::groups::GroupTable;
 use super::in_flight::InFlightTable;
 use super::in_flight_queue::InFlightQueue;
@@ -24,6 +25,7 @@ use super::late_starts::LateStarts;
 use super::locks::{QueueLock, QueueLocks};
 use super::low_watermarks::LowWatermarks;
 use super::offsets::{OffsetTable, QueueOffsets};
+use super::seeks::Seeks;
 use super::topics::TopicTable;
 
 /// The tables. Services read them, and change them through the journal.
@@ -43,6 +45,8 @@ pub(crate) struct Tables {
     pub(crate) late_starts: LateStarts,
     /// Topics for which a group has offsets although it no longer subscribes to them.
     pub(crate) dropped_topics: DroppedTopics,
+    pub(crate) seeks: Seeks,
+    pub(crate) forks: Forks,
     pub(crate) locks: Arc<QueueLocks>,
     /// How far each delay level has been delivered.
     pub(crate) delay: Arc<DelayQueue>,
@@ -71,6 +75,8 @@ impl Tables {
             offsets: Arc::default(),
             late_starts: LateStarts::default(),
             dropped_topics: DroppedTopics::default(),
+            seeks: Seeks::default(),
+            forks: Forks::default(),
             locks: Arc::default(),
             delay: Arc::default(),
             ended_transactions: EndedTransactions::default(),
@@ -90,6 +96,7 @@ impl Tables {
                 self.offsets.remove_topic(&topic);
                 self.late_starts.remove_topic(&topic);
                 self.dropped_topics.remove_topic(&topic);
+                self.seeks.remove_topic(&topic);
                 self.low_watermarks.topic_deleted(&topic);
                 self.archived.delete_topic(&topic);
                 self.in_flight.forget(None, Some(&topic));
@@ -123,10 +130,13 @@ impl Tables {
                 self.offsets.remove(&group, topic.as_deref());
                 self.late_starts.remove(&group, topic.as_deref());
                 self.dropped_topics.remove(&group, topic.as_deref());
+                self.seeks.remove(&group, topic.as_deref());
                 self.in_flight.forget(Some(&group), topic.as_deref());
             }
             Change::LateStart(start) => self.late_starts.set(start),
             Change::DroppedTopic(dropped) => self.dropped_topics.set(dropped),
+            Change::Seek(seek) => self.seeks.apply(seek),
+            Change::Fork(fork) => self.forks.add(fork),
             Change::Lock {
                 group,
                 queue,
@@ -238,6 +248,13 @@ impl Tables {
             .chain(offsets)
             .chain(self.late_starts.snapshot_items())
             .chain(self.dropped_topics.snapshot_items())
+            .chain(self.seeks.snapshot_items())
+            .chain(
+                self.forks
+                    .all()
+                    .into_iter()
+                    .map(|fork| vec![Change::Fork(fork)]),
+            )
             .chain(locks)
             .chain(self.account_quotas.snapshot_items())
             .chain(filters.map(|change| vec![change]))
@@ -303,6 +320,8 @@ impl Tables {
         self.in_flight.swap(&other.in_flight);
         self.late_starts.swap(&other.late_starts);
         self.dropped_topics.swap(&other.dropped_topics);
+        self.seeks.swap(&other.seeks);
+        self.forks.swap(&other.forks);
         self.locks.swap(&other.locks);
         self.delay.replace(other.delay.to_wrapper());
         self.ended_transactions.swap(&other.ended_transactions);

@@ -240,6 +240,21 @@ pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool 
     store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
 }
 
+/// The log offset at which a topic was last deleted, as long as the log reaches back before it. Never waits for the
+/// disk.
+#[must_use]
+pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
+    let below = store.queues().deleted_below(topic)?;
+    (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
+}
+
+/// Whether the log may have reached further than it did at this start: the store comes from a backup, or a power cut has
+/// struck it without synchronous flushes.
+#[must_use]
+pub fn may_have_lost_its_end(store: &Store) -> bool {
+    store.log_store().last_run.may_have_lost_end()
+}
+
 impl<'a> TieredQueue<'a> {
     /// Creates the view of a queue, which need not exist.
     #[must_use]

@@ -40,6 +40,7 @@ use crate::flush::{FlushWaiter, Flusher};
 use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
+use crate::recovery::last_run::LastRun;
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 
 pub(crate) use open::lock;
@@ -60,6 +61,7 @@ pub struct LogStore {
     /// The content of the file `epochs` before this startup began a new epoch.
     pub(crate) epochs_before_start: Option<EpochsContent>,
     counters: Arc<Counters>,
+    pub(crate) last_run: LastRun,
     report: RecoveryReport,
     next_file_timeout: Duration,
     preallocator_threads: Mutex<Vec<JoinHandle<()>>>,

@@ -1,11 +1,13 @@
 //! Groups, their members, and the locks of ordered consumption.
 
+use std::time::Duration;
+
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 
-use super::support::Harness;
 use super::support::wire::*;
+use super::support::{Harness, let_pass, manual_time};
 
 fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     Consumer {
@@ -57,13 +59,6 @@ async fn members_are_notified_when_others_join_or_leave() {
     let topics = [("G1", "*")];
     ok(&a.heartbeat("a", &subscribed(&topics)).await);
     ok(&b.heartbeat("b", &subscribed(&topics)).await);
-    let notice = async |wire: &mut Wire| loop {
-        let command = wire.next().await.expect("a notice");
-        if command.code == request::NOTIFY_CONSUMER_IDS_CHANGED && !command.is_response() {
-            assert!(command.is_oneway());
-            return command.ext.get("consumerGroup").map(str::to_owned);
-        }
-    };
     assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
     drop(b);
     until_async("the member that left is gone", async || {
@@ -71,6 +66,36 @@ async fn members_are_notified_when_others_join_or_leave() {
     })
     .await;
     assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
+}
+
+/// The group of the next notice that members have changed.
+async fn notice(wire: &mut Wire) -> Option<String> {
+    loop {
+        let command = wire.next().await.expect("a notice");
+        if command.code == request::NOTIFY_CONSUMER_IDS_CHANGED && !command.is_response() {
+            assert!(command.is_oneway());
+            return command.ext.get("consumerGroup").map(str::to_owned);
+        }
+    }
+}
+
+#[tokio::test]
+async fn members_are_notified_when_another_expires() {
+    let (environment, time) = manual_time();
+    let broker = Harness::start_with(environment, &[]).await;
+    let (mut frozen, mut alive) = (broker.connect().await, broker.connect().await);
+    let consumer = subscribed(&[("G1", "*")]);
+    ok(&frozen.heartbeat("frozen", &consumer).await);
+    notice(&mut frozen).await;
+    time.advance(Duration::from_secs(100));
+    ok(&alive.heartbeat("alive", &consumer).await);
+    // Both members get the notice of the second one at the same time, and its answer to this request follows.
+    notice(&mut frozen).await;
+    alive.consumers("CG1").await;
+    time.advance(Duration::from_secs(30));
+    let_pass(Duration::from_secs(10)).await;
+    assert_eq!(notice(&mut alive).await.as_deref(), Some("CG1"));
+    assert_eq!(broker.broker.clients.members_of("CG1").len(), 1);
 }
 
 fn queues(code: i32, client: &str, group: &str) -> Command {

@@ -9,7 +9,7 @@ use minimq_protocol::header::ranges_of;
 use minimq_testkit::wait::until_async;
 
 use super::copies::FILES;
-use super::support::Harness;
+use super::support::{Harness, send_request};
 
 const DEAD: &str = "%DLQ%G";
 
@@ -59,6 +59,19 @@ async fn a_letter_is_handled_once_and_stays_so_after_a_restart() {
     bury(&broker, 10).await;
     assert_eq!(open(&broker).await, "0..10");
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_letter_has_all_its_attempts_again() {
+    let broker = Harness::start(&["messageDelayLevel=1s"]).await;
+    broker.create_topic(DEAD, 1).await;
+    let mut letter = send_request(DEAD, &[], "x");
+    letter.ext.set("reconsumeTimes", "17");
+    broker.call(letter).await;
+    broker.broker.settle().await;
+    assert_eq!(handle(&broker, "0..1", true).await, Ok(1));
+    broker.until_readable("%RETRY%G", 0, 1).await;
+    assert_eq!(broker.messages("%RETRY%G", 0).await[0].reconsume_times(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -227,19 +227,22 @@ async fn a_consumer_that_read_lost_messages_gets_the_new_ones_at_their_offsets()
         slave.send("T", &[], "new").await;
     }
     slave.broker.settle().await;
-    let first_at = async |group: &str, flags: &str| {
-        let mut pull = pull_request(group, "T", 3, ("TAG", "*"));
+    let pull_at = async |group: &str, flags: &str, offset: i64| {
+        let mut pull = pull_request(group, "T", offset, ("TAG", "*"));
         pull.ext.set("sysFlag", flags);
-        pull.ext.set("commitOffset", "3");
-        records(&slave.call(pull).await)[0].queue_offset()
+        pull.ext.set("commitOffset", &offset.to_string());
+        slave.call(pull).await
     };
-    assert_eq!(first_at("Running", "7").await, 1);
-    assert_eq!(slave.broker.offsets.get("Running", "T", 0), Some(1));
+    let first_at = async |group, flags| records(&pull_at(group, flags, 3).await)[0].queue_offset();
+    let moved = pull_at("Running", "7", 3).await;
     assert_eq!(
-        first_at("Running", "7").await,
-        3,
-        "only its first pull goes back"
+        (moved.code, moved.ext.get("nextBeginOffset")),
+        (response::PULL_OFFSET_MOVED, Some("1"))
     );
+    assert_eq!(slave.broker.offsets.get("Running", "T", 0), Some(1));
+    assert_eq!(records(&pull_at("Running", "7", 1).await).len(), 4);
+    assert_eq!(first_at("Running", "7").await, 3, "it goes back only once");
+    assert_eq!(first_at("Broadcasting", "6").await, 1);
     assert_eq!(first_at("Tool", "4").await, 3);
     let query = Command::request(request::QUERY_CONSUMER_OFFSET).with_ext("consumerGroup", "New");
     slave

@@ -1,6 +1,7 @@
 //! Messages that go unread show as lost for their group, and not as lag.
 
 use minimq_protocol::Command;
+use minimq_protocol::body::MessageModel;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::LOST_MESSAGES;
 
@@ -106,6 +107,22 @@ async fn a_group_loses_nothing_of_a_dropped_topic_until_it_returns_there() {
         assert_eq!(lost_by_now(&broker, group).await, count, "{group}");
     }
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_changes_to_broadcasting_has_neither_lag_nor_loss() {
+    let broker = with_readers(&Time::new()).await;
+    let mut heartbeat = consumer("G", "T", ALL, 1);
+    heartbeat.consumer_data_set[0].message_model = Some(MessageModel::Broadcasting);
+    broker.heartbeat(&heartbeat).await;
+    assert_eq!(
+        broker.metric("rocketmq_consumer_lag_messages"),
+        5,
+        "only the lag of R"
+    );
+    done(&broker, purge("T")).await;
+    let broker = broker.restart().await;
+    assert_eq!(lost_by_now(&broker, "G").await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

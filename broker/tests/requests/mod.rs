@@ -22,6 +22,7 @@ mod delays;
 mod environment;
 mod epochs;
 mod floors;
+mod group_offsets;
 mod in_sync;
 mod invariants;
 mod journal;

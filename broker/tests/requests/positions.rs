@@ -104,12 +104,15 @@ async fn the_lag_of_a_member_without_offsets_counts_from_its_start() {
     send(&broker, 5, 5).await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
     assert_eq!(progress(&broker).await, [(5, 5)]);
-    assert_eq!(ask_offset(&broker.client, &broker.addr).await, 22);
-    send(&broker, 3, 8).await;
-    assert_eq!(progress(&broker).await, [(8, 5)]);
     // A tool that looks at the offset is no member that begins.
     let (tool, _) = new_client();
-    assert_eq!(ask_offset(&tool, &broker.addr).await, 22);
+    for client in [&tool, &broker.client] {
+        assert_eq!(ask_offset(client, &broker.addr).await, 22);
+    }
+    let end = Command::request(request::GET_MAX_OFFSET).with_ext("topic", "T");
+    done(&broker, end.with_ext("queueId", "0")).await;
+    broker.pull("T", 5, ("TAG", "*")).await;
+    send(&broker, 3, 8).await;
     assert_eq!(progress(&broker).await, [(8, 5)]);
     // What is stored counts.
     broker.broker.offsets.commit("G", "T", 0, 7);

@@ -437,6 +437,25 @@ async fn a_heartbeat_with_the_id_of_another_account_gets_none_of_its_replies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reply_goes_to_the_newest_connection_of_its_client_and_account() {
+    let (broker, ann, old) = start(&[]).await;
+    let new = User::of(&broker, "account-bob");
+    let properties = [("REPLY_TO_CLIENT", "client")];
+    old.send(BOBS, &properties).await;
+    for (user, topic, gets_reply) in [(&ann, ANNS, &old), (&new, BOBS, &new)] {
+        user.join_producers().await;
+        user.send(topic, &properties).await;
+        let reply = send_request_with(SEND_REPLY_MESSAGE, "C1_REPLY_TOPIC", &properties, "private");
+        assert_eq!(broker.call(reply).await.code, 0);
+        let replies = gets_reply.received.of_code(PUSH_REPLY_MESSAGE_TO_CLIENT);
+        assert_eq!(replies.len(), 1, "after a request to {topic}");
+        let leave = Command::request(UNREGISTER_CLIENT).with_ext("clientID", "client");
+        user.ok(leave.with_ext("producerGroup", "PG")).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_without_room_for_its_topic_is_only_for_admins() {
     let (broker, ann, bob) = start(&[]).await;
     let mut long = "k".repeat(32_767);

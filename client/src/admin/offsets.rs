@@ -12,6 +12,7 @@ use minimq_protocol::header::{
     CloneGroupOffsetRequest, GetConsumerStatusRequest, GetEarliestMsgStoretimeRequest,
     GetEarliestMsgStoretimeResponse, QueryCorrectionOffsetRequest, ResetOffsetRequest,
 };
+use minimq_protocol::internal::SEEK_FIELD;
 use minimq_protocol::{Command, Language};
 
 use super::Admin;
@@ -219,7 +220,9 @@ impl Admin {
             consumer_offset.unwrap_or(timestamp_offset)
         };
         if should_move {
-            self.set_consumer_offset(&addr, group, queue, new_offset)
+            // A consumer may be running although it is no member yet, for example after the broker has restarted.
+            let request = commit_offset_request(group, queue, new_offset);
+            self.call(&addr, request.with_ext(SEEK_FIELD, "true"))
                 .await?;
         }
         Ok(QueueReset {

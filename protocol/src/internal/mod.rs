@@ -47,6 +47,13 @@ pub const LOST_MESSAGES: &str = "lostMessages.";
 /// which its most recent members did not subscribe.
 pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
 
+/// In `UPDATE_CONSUMER_OFFSET`: an operator moves the group, and its consumers have to follow.
+pub const SEEK_FIELD: &str = "seek";
+
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group has started there with the messages of the last so many
+/// milliseconds. If it is new here too, it gets the same start. An age does not depend on the two clocks agreeing.
+pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
+
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,
 /// instead of listing the members. The answer has [`MISMATCH_FIELD`] if the subscriptions differ.
 pub const COMPARE_FIELD: &str = "compareTopic";

@@ -8,7 +8,7 @@
 use minimq_protocol::header::{CloneGroupOffsetRequest, UpdateConsumerOffsetRequest};
 use minimq_protocol::name;
 
-use super::GroupQueue;
+use super::{CommitKind, ConnectionReads, GroupQueue};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
@@ -26,25 +26,22 @@ impl Positions {
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
-        connection: u64,
-        is_oneway: bool,
+        reads: &mut ConnectionReads,
+        kind: CommitKind,
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        // If the topic was deleted and recreated, the consumer may still commit an offset of the old topic. That would
-        // skip new messages, so such a *stale* offset is replaced with 0.
-        //
-        // `is_stale` has a side effect: it takes offset 0 as proof that the consumer has restarted in the new queue,
-        // and trusts its offsets from then on. A commit is no such proof, hence `max(1)`.
-        let is_stale = self
-            .new_queues
-            .is_stale(queue, connection, header.commit_offset.max(1));
-        let offset = if is_stale { 0 } else { header.commit_offset };
-        if is_oneway {
-            // After a failover that lost the queue's last messages, the consumer may commit an offset beyond them, and
-            // would skip the new messages that reuse their offsets. So for a short time, limit the offset to where the
-            // queue ended at the failover.
-            let offset = self.rewinds.clamp_offset(queue, None, offset);
+        if kind == CommitKind::Confirmed {
+            // A broker that cannot store the commit must say so, whatever it thinks of the offset.
+            drop(self.log.writer()?);
+        }
+        let Some(offset) = self.judge_commit(reads, queue, header.commit_offset, kind) else {
+            return Ok(PendingChange::NONE);
+        };
+        if !self.is_by_operator(reads, queue, kind) {
+            self.start_if_new(reads, queue, offset);
+        }
+        if kind == CommitKind::Unconfirmed {
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
             } else {
@@ -160,7 +157,7 @@ impl Positions {
         Ok(())
     }
 
-    fn is_master_away(&self) -> bool {
+    pub(super) fn is_master_away(&self) -> bool {
         *self.is_master_away.borrow()
     }
 

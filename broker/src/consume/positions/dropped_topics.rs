@@ -1,5 +1,5 @@
-//! Tracks *dropped* topics: a consumer group still has offsets in them, but its members no longer subscribe to them.
-//! The group's lag in such a topic raises no alarm.
+//! Tracks *dropped* topics: a consumer group still has offsets in them, but its members no longer subscribe to them, or
+//! now broadcast. The group's lag in such a topic raises no alarm.
 //!
 //! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal (the
 //! broker's log of metadata changes). A record holds the sum of the group's offsets in the topic, as a fingerprint. If
@@ -15,9 +15,9 @@ use crate::state::{Change, DroppedTopic, QueueOffsets};
 use super::Positions;
 
 impl Positions {
-    /// Whether the group's current members, or else its last members, subscribe only to other topics.
+    /// Whether the group's current members, or else its last members, subscribe only to other topics or broadcast.
     pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
-        if let Some(subscribes) = self.clients.subscribes(group, topic) {
+        if let Some(subscribes) = self.clients.commits_in(group, topic) {
             return !subscribes;
         }
         // The group is offline or has no subscriptions, so use the journal's record.
@@ -46,17 +46,19 @@ impl Positions {
         // nothing: they may be pull consumers that declare no subscription, or a tool that reads the group's dead
         // letters.
         let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
+        let broadcasts = self.clients.broadcasts(group);
         let change_for_topic = |topic: String| {
             // A retry topic is never dropped: POP consumers get their retries without subscribing to it.
-            let offset_sum =
-                if subscribed.contains(&*topic) || topic.starts_with(name::RETRY_PREFIX) {
-                    None
-                } else if can_drop {
-                    self.offset_sum(group, &topic)
-                } else {
-                    // Unknown whether the topic is dropped: leave its record unchanged.
-                    return None;
-                };
+            let offset_sum = if subscribed.contains(&*topic) && !broadcasts
+                || topic.starts_with(name::RETRY_PREFIX)
+            {
+                None
+            } else if can_drop {
+                self.offset_sum(group, &topic)
+            } else {
+                // Unknown whether the topic is dropped: leave its record unchanged.
+                return None;
+            };
             let recorded = self.log.tables().dropped_topics.offset_sum(group, &topic);
             (offset_sum != recorded).then(|| {
                 Change::DroppedTopic(DroppedTopic {

@@ -3,22 +3,25 @@
 //!
 //! - `commit` stores offsets, `position` computes a group's offset and backlog, and `by_time` finds the offset for a
 //!   timestamp.
-//! - `rewind`, `new_queues` and `new_sets` keep a group from skipping messages: after a failover, in added queues, and
-//!   when a topic is extended to this *broker set* (a master and its slaves).
+//! - `start` stores where a new group begins, and `new_sets` where an old one does when its topic is extended to this
+//!   *broker set* (a master and its slaves). `seek` moves a group.
+//! - `history` decides whether to believe a consumer's offset, by what `connection` remembers of that consumer.
 //! - `fewer_queues` guards against removing queues that have unconsumed messages.
 //! - `lag_history` samples each group's lag, and `losses` counts messages that were deleted unconsumed.
 //! - `dropped_topics` tracks topics in which a group has offsets but to which it no longer subscribes.
 
 mod by_time;
 mod commit;
+mod connection;
 mod dropped_topics;
 mod fewer_queues;
+mod history;
 mod lag_history;
 mod losses;
-mod new_queues;
 mod new_sets;
 mod position;
-mod rewind;
+mod seek;
+mod start;
 
 use std::sync::Arc;
 
@@ -33,12 +36,13 @@ use crate::log::Log;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
+pub(crate) use connection::ConnectionReads;
+pub(crate) use history::{CommitKind, History, PullOffset, Redirect};
 pub(crate) use lag_history::{LagHistory, LagSample};
 pub(crate) use losses::{GroupQueue, Losses};
-pub(crate) use new_queues::NewQueues;
-pub(crate) use new_sets::{KnownReaders, NewSets};
+pub(crate) use new_sets::{KnownReaders, NewSets, StartedGroup};
 pub(crate) use position::Backlog;
-pub(crate) use rewind::Rewinds;
+pub(crate) use start::Lookup;
 
 /// The service that commits and looks up the offsets of consumer groups.
 pub(crate) struct Positions {
@@ -53,10 +57,6 @@ pub(crate) struct Positions {
     pub(crate) stats: Arc<Stats>,
     /// On a slave: whether its master is unreachable.
     pub(crate) is_master_away: watch::Receiver<bool>,
-    /// Keeps consumers from skipping messages after a failover.
-    pub(crate) rewinds: Rewinds,
-    /// Detects added queues and recreated topics, which a group must read from the beginning.
-    pub(crate) new_queues: NewQueues,
     /// Tracks the groups that already read a topic on other brokers, and so must read it from the beginning here.
     pub(crate) new_sets: NewSets,
     /// Counts the messages that were deleted before a group consumed them.

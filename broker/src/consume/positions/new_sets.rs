@@ -9,21 +9,23 @@
 //! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. That mistake
 //! is corrected later. For example, group G reads the topic at set A, and A is down:
 //!
-//! 1. G starts here at the end of a queue. `record_start` writes this *late start* to the journal (the broker's log of
+//! 1. G starts here at the end of a queue. `record_late_start` writes this *late start* to the journal (the broker's log of
 //!    metadata changes), with the sets that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
 //!    to the first message. For any other reader, the task calls `adopt_reader`.
 //! 3. `confirm_starts` adds A to the topic's remaining late starts. These groups were really new as far as A is
 //!    concerned, and are not rewound if they read from A later.
+//!
+//! The same task *announces* the start of a new group to the other sets. Their queues may wait for a member that does not
+//! read the topic yet, and must not start later than ours.
 
 use std::collections::{BTreeSet, HashSet};
 
 use tokio::sync::Notify;
 
 use crate::base::{Mutex, OrderedWatch, Refusal, may_block, name_servers_of};
-use crate::log::journal::{StoreLog, Writer};
 use crate::metadata::REGISTRATION_WAIT;
-use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, QueueOffsets, offset_changes};
+use crate::state::{Change, LateStart, LateStarts};
 
 use super::Positions;
 
@@ -38,11 +40,19 @@ pub(crate) enum KnownReaders {
     OfAllTopics,
 }
 
+/// A new group that gets a topic's messages since a time.
+pub(crate) struct StartedGroup {
+    pub(crate) group: String,
+    pub(crate) topic: String,
+    pub(crate) since_ms: i64,
+}
+
 /// State shared between request handlers and the discovery task.
 #[derive(Default)]
 pub(crate) struct NewSets {
-    /// Notified when another set has appeared, or has a new master.
-    pub(crate) peer_changed: Notify,
+    /// Notified when another set has appeared or has a new master, and when there is a start to announce.
+    pub(crate) has_news: Notify,
+    pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
     /// The broker numbers its registrations with the name servers. This is the last one whose topics a discovery round
@@ -58,6 +68,17 @@ pub(crate) struct NewSets {
 }
 
 impl NewSets {
+    pub(super) fn announce(&self, group: &str, topic: &str, since_ms: i64) {
+        if !self.asked_sets.lock().is_empty() {
+            self.unannounced.lock().push(StartedGroup {
+                group: group.to_owned(),
+                topic: topic.to_owned(),
+                since_ms,
+            });
+            self.has_news.notify_one();
+        }
+    }
+
     pub(crate) fn problem(&self) -> Option<String> {
         let failure = self.failure.lock().clone()?;
         Some(format!(
@@ -88,7 +109,7 @@ impl Positions {
     }
 
     /// Called when a group without an offset starts a queue at `begin`. Records a late start if that skips messages.
-    pub(crate) fn record_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
+    pub(super) fn record_late_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
         if begin <= self.first_offset(topic, queue_id) {
             return;
         }
@@ -149,17 +170,13 @@ impl Positions {
         })
     }
 
-    /// Gives a reader from another set offsets here, unless it has some. It gets the beginning of each queue, or the
-    /// offset at which it has already begun to read that queue.
+    /// Gives a reader from another set offsets at the beginning of each queue, unless it has some.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.offsets.has_offsets(group, topic) {
             return Ok(());
         }
-        self.write_starts(&mut writer, group, topic, |queue_id| {
-            let started_at = self.clients.begun_at(group, topic, queue_id);
-            started_at.unwrap_or_else(|| self.first_offset(topic, queue_id))
-        })?;
+        self.write_starts(&mut writer, group, topic, &self.first_offsets(topic))?;
         tracing::info!(
             group,
             topic,
@@ -171,12 +188,7 @@ impl Positions {
     /// Rewinds a group that was mistaken for a new one to the beginning, including its running members.
     pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        self.mark_group_offsets_stale(group.to_owned(), topic);
-        // Write buffered commits first, so that they cannot overwrite the new offsets.
-        writer.write_buffered()?;
-        self.write_starts(&mut writer, group, topic, |queue_id| {
-            self.first_offset(topic, queue_id)
-        })?;
+        self.seek(&mut writer, (group, topic), &self.first_offsets(topic))?;
         // A record without a time removes the late start.
         let undone = self.late_start(group, topic).map(|start| LateStart {
             at_ms: None,
@@ -189,38 +201,6 @@ impl Positions {
             topic,
             "a group has started here while its older broker set was away, and goes back to the first message"
         );
-        Ok(())
-    }
-
-    /// Sets the group's offset in every queue of the topic to `start_of(queue_id)`, if the offset table has room for
-    /// all of them.
-    fn write_starts(
-        &self,
-        writer: &mut Writer<'_, StoreLog>,
-        group: &str,
-        topic: &str,
-        start_of: impl Fn(i32) -> i64,
-    ) -> Result<(), Refusal> {
-        let last_queue_id = self.topics.queue_count(topic).clamp(0, MAX_QUEUES) - 1;
-        if last_queue_id < 0 {
-            return Ok(());
-        }
-        let other_offsets = self
-            .offsets
-            .len()
-            .saturating_sub(self.offsets.queues(group, topic).len());
-        // If the last queue's offset still fits after all the others, they all fit.
-        self.check_new_offset_at_count(
-            other_offsets + last_queue_id as usize,
-            (group, topic, last_queue_id),
-        )?;
-        let queues: QueueOffsets = (0..=last_queue_id).map(|id| (id, start_of(id))).collect();
-        writer.write(offset_changes(
-            &group.into(),
-            topic,
-            &queues,
-            writer.max_queues_per_change(),
-        ))?;
         Ok(())
     }
 }

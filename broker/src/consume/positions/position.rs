@@ -51,19 +51,16 @@ impl Positions {
         }
     }
 
-    /// A group's offset in a queue. If none is stored, this is where the queue's consumer has started, or where a new
-    /// consumer would start.
+    /// A group's offset in a queue. If none is stored, this is where a new consumer would start.
     pub(crate) fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         let known = self.known_position(group, topic, queue_id);
         known.unwrap_or_else(|| self.start_offset(group, topic, queue_id))
     }
 
-    /// Like [`Positions::position`], but `None` if there is neither a stored offset nor a consumer that has started the
-    /// queue.
+    /// Like [`Positions::position`], but `None` if no offset is stored.
     pub(crate) fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let stored = self.offsets.get(group, topic, queue_id);
-        let stored = stored.filter(|offset| *offset >= 0);
-        let known = stored.or_else(|| self.clients.begun_at(group, topic, queue_id))?;
+        let known = stored.filter(|offset| *offset >= 0)?;
         Some(known.max(self.first_offset(topic, queue_id)))
     }
 
@@ -170,7 +167,7 @@ impl Positions {
                     .get()
             }
         };
-        self.record_start(group, topic, queue_id, begin);
+        self.record_late_start(group, topic, queue_id, begin);
         Ok(begin)
     }
 
@@ -182,7 +179,7 @@ impl Positions {
         // Whatever the consumer's setting, start at the beginning of a retry queue, of a queue that was added after the
         // group began to read the topic, and of a young queue.
         if topic.starts_with(name::RETRY_PREFIX)
-            || self.is_added_queue(group, topic, queue_id)
+            || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)
         {
             return Some(min);
@@ -194,8 +191,8 @@ impl Positions {
         }
     }
 
-    /// Whether the whole queue is still in memory. A new group then starts at its first message.
-    pub(crate) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
+    /// Whether the whole queue is still in memory.
+    pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);
         // If message 0 exists only in the archive, it may be years old, so the queue is not young.

@@ -15,7 +15,7 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use crate::base::Refusal;
 use crate::clients::{check_expression_type, compile_request_filter};
 use crate::config::BrokerConfig;
-use crate::consume::positions::GroupQueue;
+use crate::consume::positions::{CommitKind, ConnectionReads, GroupQueue, PullOffset, Redirect};
 use crate::metadata::FAQ;
 use crate::selector::PullFilter;
 use crate::statistics::GetCache;
@@ -29,8 +29,6 @@ pub(crate) struct PullRequest<'r> {
     /// Set if a filter server (a process that runs consumers' filter code) pulls on behalf of a consumer: that
     /// consumer's group.
     pub(crate) for_group: Option<&'r str>,
-    /// Id of the connection.
-    pub(crate) connection: u64,
     pub(crate) peer: SocketAddr,
     pub(crate) rights: &'r Rights,
 }
@@ -41,40 +39,32 @@ impl Pulls {
         &self,
         request: &PullRequest<'_>,
         stats_cache: &mut GetCache,
+        reads: &mut ConnectionReads,
         config: &BrokerConfig,
     ) -> Result<PullPlan, Refusal> {
         let header = request.header;
         let mut plan = validate_and_plan(self, stats_cache, request, config)?;
-        let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
-        // An offset is stale if it dates from before the topic was deleted and recreated.
-        let is_stale = self
-            .positions
-            .new_queues
-            .is_stale(queue, plan.connection_id, plan.offset);
-        let mut commit_offset = if is_stale { 0 } else { header.commit_offset };
-        let commits = pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET);
-        let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
-        // A failover may have lost the end of the queue, so an offset from the old master could skip new messages.
-        // Clamp it to the queue's end at the failover. This applies only to consumers, which commit or long-poll: admin
-        // tools must get the exact offset that they ask for.
-        if commits || may_wait {
-            let rewinds = &self.positions.rewinds;
-            // A consumer that does not commit keeps its own offsets, so it is tracked by connection rather than by
-            // group.
-            let tracked_connection = (!commits).then_some(plan.connection_id);
-            plan.offset = rewinds.clamp_offset(queue, tracked_connection, plan.offset);
-            commit_offset = rewinds.clamp_offset(queue, tracked_connection, commit_offset);
-            // From now on, this consumer's offsets come from this master and need no clamping.
-            rewinds.mark_synced(queue, plan.connection_id);
+        let positions = &self.positions;
+        let pull = PullOffset {
+            offset: header.queue_offset,
+            commits: pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET),
+            may_wait: pull_flag::has(header.sys_flag, pull_flag::SUSPEND),
+        };
+        let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
+        // The commit is judged first, because a believed pull vouches for the later ones.
+        let commit = (pull.commits && !config.is_slave()).then(|| {
+            let queue = GroupQueue::new(group, topic, queue_id);
+            positions.judge_commit(reads, queue, header.commit_offset, CommitKind::Unconfirmed)
+        });
+        let queue = GroupQueue::new(plan.consumer_group(), topic, queue_id);
+        match positions.judge_pull(reads, queue, pull) {
+            None => positions.start_if_new(reads, queue, pull.offset),
+            Some(Redirect::Serve(offset)) => plan.offset = offset,
+            redirect => plan.redirect = redirect,
         }
-        if commits && !config.is_slave() {
+        if let Some(offset) = commit.flatten() {
             // Ignore a refusal: a full offset table must not keep the group from reading.
-            let _ = self.positions.commit_offset(
-                header.consumer_group,
-                header.topic,
-                header.queue_id,
-                commit_offset,
-            );
+            let _ = positions.commit_offset(group, topic, queue_id, offset);
         }
         Ok(plan)
     }
@@ -131,7 +121,8 @@ fn validate_and_plan(
         on_behalf_of_group: (group == name::FILTERSRV_CONSUMER_GROUP)
             .then(|| request.for_group.map(Into::into))
             .flatten(),
-        connection_id: request.connection,
+        history: pulls.positions.history_of(topic),
+        redirect: None,
         rights: request.rights.clone(),
         on_behalf_of_account: None,
         waits_until: None,

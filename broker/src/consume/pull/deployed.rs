@@ -44,7 +44,7 @@ fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
 
 impl PullPlan {
     /// The group whose filter applies: the consumer's, even if a filter server pulls on its behalf.
-    pub(super) fn consumer_group(&self) -> &str {
+    pub(crate) fn consumer_group(&self) -> &str {
         self.on_behalf_of_group.as_ref().unwrap_or(&self.group)
     }
 

@@ -7,7 +7,7 @@
 //! - `archived` loads messages from the archive (tiered storage).
 //! - `limited` enforces rate quotas.
 //! - `deployed` applies the filter that an operator has attached to the group, using a separate filter server.
-//! - `withheld` lets a lagging slave answer without messages, and redirect the consumer to the master.
+//! - `withheld` answers without messages, to redirect the consumer to the master or to the target of a seek.
 
 mod archived;
 mod check;

@@ -12,6 +12,7 @@ use minimq_protocol::code::response;
 use minimq_store::GetStatus;
 use tokio::time::Instant;
 
+use crate::consume::positions::{History, Redirect};
 use crate::quota::Grant;
 use crate::selector::PullFilter;
 use crate::statistics::GetItems;
@@ -23,7 +24,10 @@ pub(crate) struct PullPlan {
     pub(crate) group: Arc<str>,
     /// If a filter server pulls under its own group: the group of the consumer that it serves.
     pub(crate) on_behalf_of_group: Option<Arc<str>>,
-    pub(crate) connection_id: u64,
+    /// The history of the topic when the pull arrived.
+    pub(crate) history: History,
+    /// Set if the consumer gets another offset instead of messages.
+    pub(crate) redirect: Option<Redirect>,
     pub(crate) rights: Rights,
     /// If a filter server pulls: the account of the consumer that it serves.
     pub(crate) on_behalf_of_account: Option<Arc<str>>,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
-use crate::consume::positions::GroupQueue;
+use crate::consume::positions::{GroupQueue, History, Redirect};
 use crate::log::records::{append_one, internal_message};
 use crate::selector::PullMatcher;
 
@@ -61,19 +61,18 @@ impl PullPlan {
     /// Reads the messages that match the pull's tag or SQL filter. If the requested offset is beyond the queue's end,
     /// the result has the offset at which to resume.
     pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<PullRead, ReadError> {
+        let history = pulls.positions.history_of(&self.topic);
+        if let Some(Redirect::Move(offset)) = self.redirect {
+            return Ok(self.moved_to(pulls, offset));
+        } else if history.is_recreated_since(self.history) && self.offset > 0 {
+            // The topic was created again while the pull waited.
+            return Ok(self.moved_to(pulls, 0));
+        }
         let queue = GroupQueue::new(&self.group, &self.topic, self.queue_id);
-        let new_queues = &pulls.positions.new_queues;
-        let is_from_deleted_topic = new_queues.is_stale(queue, self.connection_id, self.offset);
         let request = GetRequest {
             topic: &self.topic,
             queue_id: self.queue_id,
-            // An offset from before the topic was deleted and recreated must count as out of range, however long the
-            // new queue is.
-            offset: QueueOffset(if is_from_deleted_topic {
-                i64::MAX
-            } else {
-                self.offset
-            }),
+            offset: QueueOffset(self.offset),
             max_count: self.max_count,
             max_bytes: self.max_bytes,
         };
@@ -104,26 +103,10 @@ impl PullPlan {
         pulls
             .positions
             .count_skipped(queue, request.offset.get(), &self.filter, &result);
-        // A consumer whose offset stems from a deleted topic of the same name must restart at the queue's beginning.
-        // The broker tracks such consumers only in memory, and forgets them at a restart or a failover. So if the topic
-        // was once deleted, any offset beyond the end is assumed to be of that kind, except from admin tools.
-        let was_deleted = || {
-            *self.group != *name::TOOLS_CONSUMER_GROUP
-                && pulls
-                    .store
-                    .queues()
-                    .deleted_topics()
-                    .iter()
-                    .any(|(name, _)| **name == *self.topic)
-        };
         let is_beyond_end = result.status == GetStatus::OffsetOverflowBadly
             && result.next_begin_offset == result.max_offset;
         if is_beyond_end {
-            result.next_begin_offset = if is_from_deleted_topic || was_deleted() {
-                result.min_offset
-            } else {
-                self.corrected_offset(pulls, &result)
-            };
+            result.next_begin_offset = self.corrected_offset(pulls, &result);
         }
         let time = started.elapsed();
         pulls.stats.store.get_took(result.count, time);
@@ -131,9 +114,31 @@ impl PullPlan {
         Ok(PullRead { result, records })
     }
 
+    /// The result of a read that only tells the consumer another offset.
+    fn moved_to(&self, pulls: &Pulls, next: i64) -> PullRead {
+        let reader = pulls.store.reader();
+        let result = GetResult {
+            status: GetStatus::OffsetOverflowBadly,
+            next_begin_offset: QueueOffset(next),
+            min_offset: reader.min_offset(&self.topic, self.queue_id),
+            max_offset: reader.max_offset(&self.topic, self.queue_id),
+            count: 0,
+            bytes: 0,
+            behind_bytes: 0,
+            suggest_pulling_from_slave: false,
+        };
+        let records = Vec::new();
+        PullRead { result, records }
+    }
+
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
+        // Admin tools read no history: they ask beyond the end to find it.
+        let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
+        if is_consumer && self.history.is_recreated_since(History::default()) {
+            return result.min_offset;
+        }
         let next_offset_in_log = pulls
             .store
             .log_store()
@@ -155,7 +160,10 @@ impl PullPlan {
         {
             Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
             Some(_) => result.min_offset,
-            None => result.max_offset,
+            None => is_consumer
+                .then(|| pulls.positions.end_at_last_fork(&self.topic, self.queue_id))
+                .flatten()
+                .map_or(result.max_offset, QueueOffset),
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::base::sleep_unless_stopping;
 use crate::config::BrokerConfig;
+use crate::state::QueueOffsets;
 
 use super::Pulls;
 use super::held::LongPoll;
@@ -116,6 +117,22 @@ impl Pulls {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
         for poll in self.held.take_where(lacks_right) {
             self.resume_poll(poll);
+        }
+    }
+
+    /// Answers a group's long polls in the queues that a seek has moved, so that their next pulls follow it.
+    pub(crate) fn end_polls_after_seek(
+        &self,
+        (group, topic): (&str, &str),
+        targets: &QueueOffsets,
+    ) {
+        let is_moved = |LongPoll { plan, .. }: &LongPoll| {
+            plan.consumer_group() == group
+                && *plan.topic == *topic
+                && targets.contains_key(&plan.queue_id)
+        };
+        for poll in self.held.take_where(is_moved) {
+            poll.plan.redirect_to_master(self, poll.responder);
         }
     }
 

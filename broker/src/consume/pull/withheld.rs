@@ -1,5 +1,5 @@
-//! Lets a slave that is behind answer a pull with no messages, so that the consumer keeps its offset and pulls from the
-//! master (broker id 0) next.
+//! Answers a pull with no messages, and sends the consumer to the master (broker id 0). A slave that is behind lets the
+//! consumer keep its offset, and a master names the target of a seek.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,9 @@ use super::{Pulls, status_name};
 /// The delay before the empty response. A consumer with a stale route may take this broker for the master and pull from
 /// it again at once, which without a delay would be a busy loop.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
+/// The delay before a seek's target is named. A push consumer should act on its notice of the seek first, or it would get
+/// the messages at the target twice.
+const SEEK_DELAY: Duration = Duration::from_secs(1);
 
 impl PullPlan {
     /// Whether an outdated queue could make the reader skip messages. Admin tools are exempt, because they commit no
@@ -27,6 +30,17 @@ impl PullPlan {
     /// Redirects a pull that has just arrived, after [`RESPONSE_DELAY`].
     pub(crate) async fn redirect_after_delay(self, pulls: Arc<Pulls>, responder: Responder) {
         tokio::time::sleep(RESPONSE_DELAY).await;
+        self.redirect_to_master(&pulls, responder);
+    }
+
+    pub(crate) async fn suggest_offset(
+        mut self,
+        pulls: Arc<Pulls>,
+        responder: Responder,
+        offset: i64,
+    ) {
+        tokio::time::sleep(SEEK_DELAY).await;
+        self.offset = offset;
         self.redirect_to_master(&pulls, responder);
     }
 

@@ -10,6 +10,7 @@
 //! commit log offset of letter 7.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::{ConsumeType, MessageModel};
@@ -243,7 +244,7 @@ impl Retries {
             max_reconsume_times: Some(i32::MAX),
             unit_mode: false,
             error: None,
-            attempts: Attempts::Unchanged,
+            attempts: Attempts::Fresh,
         })
     }
 
@@ -328,38 +329,51 @@ impl Retries {
                 }
             }
         }
-        if header.replay {
+        let end = if header.replay {
             if count > MOST_REPLAYED {
                 return Err(Refusal::error(format!(
                     "one request sends at most {MOST_REPLAYED} dead letters again, not {count}"
                 )));
             }
             self.check_members_read_retries(header.group)?;
-            let mut sent = Vec::new();
-            for offset in unhandled.iter().cloned().flatten() {
-                let position = (&*letters.topic, 0, offset);
-                if let Err(refusal) = self.replay(header.group, position) {
-                    // Mark the letters replayed so far, so that repeating the request does not duplicate them.
-                    let done = sent.len();
-                    letters.mark_handled(sent)?;
-                    if done == 0 {
-                        return Err(refusal);
-                    }
-                    let remark = format!(
-                        "{done} of {count} dead letters were sent again, and then: {}",
-                        refusal.remark
-                    );
-                    return Err(Refusal {
-                        remark: remark.into(),
-                        ..refusal
-                    });
+            self.is_replaying.store(true, Ordering::SeqCst);
+            let replayed = self.replay_and_mark(header.group, letters, unhandled, count);
+            self.is_replaying.store(false, Ordering::SeqCst);
+            replayed?
+        } else {
+            letters.mark_handled(unhandled)?
+        };
+        Ok((durability.for_change_ending_at(end), count))
+    }
+
+    /// Replays `count` letters at these offsets. Returns the end of the record that marks them as handled.
+    fn replay_and_mark(
+        &self,
+        group: &str,
+        letters: DeadLetterQueue<'_>,
+        offsets: Vec<Range<i64>>,
+        count: i64,
+    ) -> Result<i64, Refusal> {
+        let mut sent = Vec::new();
+        for offset in offsets.iter().cloned().flatten() {
+            if let Err(refusal) = self.replay(group, (&letters.topic, 0, offset)) {
+                // Mark the letters replayed so far, so that repeating the request does not duplicate them.
+                let done = sent.len();
+                letters.mark_handled(sent)?;
+                if done == 0 {
+                    return Err(refusal);
                 }
-                sent.push(offset..offset + 1);
+                let remark = format!(
+                    "{done} of {count} dead letters were sent again, and then: {}",
+                    refusal.remark
+                );
+                return Err(Refusal {
+                    remark: remark.into(),
+                    ..refusal
+                });
             }
+            sent.push(offset..offset + 1);
         }
-        Ok((
-            durability.for_change_ending_at(letters.mark_handled(unhandled)?),
-            count,
-        ))
+        letters.mark_handled(offsets)
     }
 }

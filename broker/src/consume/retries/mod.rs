@@ -9,6 +9,7 @@ mod recent_letters;
 mod send_back;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
@@ -46,5 +47,7 @@ pub(crate) struct Retries {
     /// dead-letter the skipped message). Keeps concurrent requests from copying the same message. The rank is the
     /// mutex's position in the lock order.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
+    /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
+    pub(crate) is_replaying: AtomicBool,
     pub(crate) recent_letters: RecentLetters,
 }

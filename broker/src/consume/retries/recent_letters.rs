@@ -14,6 +14,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::message::MessageView;
@@ -183,12 +184,11 @@ impl Retries {
         let new_fingerprint = fingerprint(message, properties);
         let mut caches = self.recent_letters.0.lock();
         let recent = self.updated_cache(&mut caches, &topic)?;
-        if let Some(cached) = recent.letters.iter().rfind(|cached| cached.fingerprint == new_fingerprint)
+        if let Some(cached) = recent
+            .letters
+            .iter()
+            .rfind(|cached| cached.fingerprint == new_fingerprint)
             && let Some(letter) = self.read_letter(cached, &topic)?
-            // A letter's retry count is higher than that of the message it was made from. If the count of `message` is
-            // not lower, it is a replay of this letter that has failed again, perhaps before the letter was marked as
-            // handled. That needs a new letter.
-            && message.reconsume_times() < letter.reconsume_times()
             && self.awaits_handling(group, &letter)?
         {
             return Ok(cached.log_range.end);
@@ -267,6 +267,10 @@ impl Retries {
 
     /// Whether this letter is listed to operators as unhandled, now or as soon as it is dispatched.
     fn awaits_handling(&self, group: &str, letter: &MessageView) -> Result<bool, Refusal> {
+        // A replay may fail again before its letter is marked as handled, and then needs a new letter.
+        if self.is_replaying.load(Ordering::SeqCst) {
+            return Ok(false);
+        }
         let at = letter.physical_offset();
         let offset = letter.queue_offset();
         // Hold the metadata write lock, so that a concurrent update of which letters are handled is not seen half

@@ -48,8 +48,8 @@ pub(crate) struct SendBack<'s> {
 /// Who requests the copy and why, which determines the copy's count of failed attempts.
 #[derive(Clone, Copy)]
 pub(crate) enum Attempts {
-    /// An operator replays a dead letter.
-    Unchanged,
+    /// An operator replays a dead letter, which gets all attempts again.
+    Fresh,
     /// A consumer sends the message back, or an operator makes it a dead letter.
     OneMore,
     /// The group has received the message this many times without acknowledging it.
@@ -67,7 +67,7 @@ impl Attempts {
 
     fn reconsume_times_for(self, message: &MessageView) -> i32 {
         match self {
-            Self::Unchanged => message.reconsume_times(),
+            Self::Fresh => 0,
             Self::OneMore | Self::FilterFailed => message.reconsume_times().saturating_add(1),
             Self::Exhausted(attempts) => attempts,
         }
@@ -86,7 +86,7 @@ impl Retries {
             Attempts::Exhausted(_) | Attempts::FilterFailed => {
                 self.log.capture_durability().allow_without_slave()
             }
-            Attempts::Unchanged | Attempts::OneMore => self.log.capture_durability(),
+            Attempts::Fresh | Attempts::OneMore => self.log.capture_durability(),
         };
         let group = request.group;
         let settings = self
@@ -295,7 +295,7 @@ impl Redelivery<'_> {
         if let Destination::Retry { queue_id, .. } = self.destination
             && properties.as_str().len() > room_for_properties(&retries.store, self.message.body())
         {
-            self.destination = if matches!(self.request.attempts, Attempts::Unchanged) {
+            self.destination = if matches!(self.request.attempts, Attempts::Fresh) {
                 Destination::Retry {
                     queue_id,
                     level: NO_DELAY,
@@ -362,8 +362,14 @@ impl Redelivery<'_> {
                 self.message.unique_key().unwrap_or(&offset_id),
             ));
         }
-        if matches!(self.request.attempts, Attempts::FilterFailed) {
-            added.push((FILTER_FAILED_AT, &attempts));
+        match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
+            (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
+            // The property equals the count of attempts as long as no handler has seen the message.
+            (Attempts::Fresh, Some(failed_at)) => {
+                let is_unseen = failed_at.parse() == Ok(self.message.reconsume_times());
+                added.push((FILTER_FAILED_AT, if is_unseen { &attempts } else { "-1" }));
+            }
+            _ => {}
         }
         // A delayed copy waits in an internal queue, so it must name its real destination.
         if self.destination.level() > NO_DELAY {

@@ -31,7 +31,7 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
     if request.ext.contains(FIRST_CONTACT_FIELD) {
         // Another master contacts this broker for the first time, and may be unknown here. Wake the task that discovers
         // other masters.
-        broker.positions.new_sets.peer_changed.notify_one();
+        broker.positions.new_sets.has_news.notify_one();
     }
     let mut answer = success(request);
     if broker.config.get().is_slave() && request.ext.contains(TOPIC_LIST) {

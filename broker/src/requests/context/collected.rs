@@ -3,13 +3,16 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use minimq_common::acl::AccessControl;
+use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::command::UsualSend;
-use minimq_protocol::header::{SendMessageRequest, sdk_peer};
+use minimq_protocol::header::{FOR_ACCOUNT, SDK_PEER, SdkCaller, SendMessageRequest, sdk_peer};
 use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
 use crate::produce::{Plan, SendMessage};
 use crate::quota::Exceeded;
+use crate::services::Broker;
 use crate::statistics::PutCache;
 
 use super::pending_queues::PendingQueues;
@@ -104,6 +107,14 @@ impl SendRequest {
         }
     }
 
+    /// The account that has signed the request. `None` without access control.
+    pub(crate) fn account(&self, broker: &Broker) -> Option<&str> {
+        broker.access.as_ref().and_then(|control| match self {
+            Self::FastPath(send) => send.access_key(),
+            Self::Parsed(command) => account_of(control, command),
+        })
+    }
+
     /// The request, to be passed on to another broker.
     pub(crate) fn to_command(&self) -> Option<Command> {
         match self {
@@ -129,6 +140,21 @@ impl SendRequest {
             },
         })
     }
+}
+
+/// The account that pays for a send which has passed access control.
+pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c str> {
+    // The proxy has made this request for a gRPC SDK client, whose account pays.
+    if command.ext.contains(SDK_PEER) {
+        return command.header::<SdkCaller<'_>>().ok()?.access_key;
+    }
+    // A slave that forwards a send names the client's account in `FOR_ACCOUNT`. Only an admin may charge another
+    // account.
+    let client_account = command
+        .ext
+        .get(FOR_ACCOUNT)
+        .filter(|_| control.is_signed_by_admin(command));
+    client_account.or_else(|| command.ext.get(ACCESS_KEY))
 }
 
 /// A send request with its plan: the validated description of what to append for it.

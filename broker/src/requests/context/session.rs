@@ -10,6 +10,7 @@ use minimq_remoting::internal::source_of;
 use minimq_store::Store;
 use tokio_util::sync::DropGuard;
 
+use crate::consume::positions::ConnectionReads;
 use crate::statistics::{GetCache, ReadTimer};
 
 use super::collected::CollectedSends;
@@ -32,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) forwarded: ForwardQueue,
     /// Cached statistics counters for this connection's pulls.
     pub(crate) pull_stats: GetCache,
+    /// The offsets that this connection has asked for and read at.
+    pub(crate) reads: ConnectionReads,
     /// Measures the latency of each stage of handling this connection's sends.
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
@@ -50,6 +53,7 @@ impl Session {
             awaiting_catalog: None,
             forwarded: ForwardQueue::new(),
             pull_stats: GetCache::default(),
+            reads: ConnectionReads::new(connection.id()),
             timer: ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,
             connection: connection.clone(),

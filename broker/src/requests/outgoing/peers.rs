@@ -23,9 +23,9 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CANNOT_WRITE, FilterVersionRequest, GetConsumeStatsRequest, GetRouteInfoRequest,
     GetTopicStatsInfoRequest, HandOverRequest, HandOverResponse, MASTER_EPOCH, NAME_SERVER_TIME,
-    QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, REVEAL_PASSWORDS,
-    ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest,
-    ReportMemberResponse, TAKES_PARTS, UnRegisterBrokerRequest,
+    QueryConsumerOffsetRequest, QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER,
+    REVEAL_PASSWORDS, ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse,
+    ReportMemberRequest, ReportMemberResponse, TAKES_PARTS, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::MembershipReport;
@@ -35,7 +35,7 @@ use minimq_protocol::internal::member_health::{
     HEALTH_FIELD, UNHEALTHY_MEMBERS_FIELD, UnhealthyMembers,
 };
 use minimq_protocol::internal::{
-    HEARTBEAT_TIMEOUT_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
+    HEARTBEAT_TIMEOUT_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD, STARTED_MS_AGO_FIELD,
 };
 use minimq_remoting::Client;
 use minimq_remoting::internal::{NameServers, local_address};
@@ -327,6 +327,20 @@ impl Peers for RemotePeers {
                 is_partial: answer.ext.contains(HIDDEN_OFFSETS),
                 is_from_slave: answer.ext.contains(FROM_SLAVE),
             })
+        })
+    }
+
+    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()> {
+        let header = QueryConsumerOffsetRequest {
+            consumer_group: &reader.group,
+            topic: &reader.topic,
+            ..QueryConsumerOffsetRequest::default()
+        };
+        let request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header)
+            .with_ext(STARTED_MS_AGO_FIELD, &age_ms.to_string());
+        self.call_accepting_any_code(master, request, |answer| match answer.code {
+            response::SUCCESS | response::QUERY_NOT_FOUND => Ok(()),
+            _ => Err(refused(&answer)),
         })
     }
 

@@ -33,7 +33,7 @@ use crate::base::{
     MASTER_ID, PeerError, Peers, Refusal, Scope, SetLookup, Target, TopicReader, in_thread,
     name_servers_of,
 };
-use crate::consume::positions::KnownReaders;
+use crate::consume::positions::{KnownReaders, StartedGroup};
 use crate::services::Broker;
 use crate::state::ChangeCursor;
 
@@ -152,6 +152,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
     loop {
         let registration = registered.get();
         let has_routes = discovery.find_sets().await;
+        discovery.announce_starts().await;
         let failure = discovery.ask_sets().await.err();
         discovery.publish();
         let mut pause = DISCOVERY_INTERVAL;
@@ -175,7 +176,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
         tokio::select! {
             biased;
             _ = registered.until(|latest| latest != registration) => {}
-            () = progress_state.peer_changed.notified() => {}
+            () = progress_state.has_news.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
@@ -209,6 +210,32 @@ impl Discovery<'_> {
         };
         sets.retain(|name, set| !set.addresses.is_empty() || !is_retired(name));
         true
+    }
+
+    /// Tells the other masters about the groups that have started here. A set that misses this starts such a group when
+    /// the group first reads there, or at the beginning if the set restarts before.
+    async fn announce_starts(&self) {
+        let DiscoveryClient { broker, peers } = self.client;
+        let started = std::mem::take(&mut *broker.positions.new_sets.unannounced.lock());
+        let sets = self.sets.iter().flat_map(BTreeMap::values);
+        let masters = Vec::from_iter(sets.filter_map(|set| set.addresses.get(&MASTER_ID)));
+        let mut calls = Vec::new();
+        for StartedGroup {
+            group,
+            topic,
+            since_ms,
+        } in started
+        {
+            let age_ms = broker.clock.now_ms().saturating_sub(since_ms);
+            let reader = TopicReader { group, topic };
+            let announce = |master: &&String| {
+                peers.announce_start(Target::new(master, TIMEOUT), &reader, age_ms)
+            };
+            calls.extend(masters.iter().map(announce));
+        }
+        if let Some(error) = join_all(calls).await.into_iter().find_map(Result::err) {
+            tracing::warn!(%error, "another broker set has not learnt where a new group starts");
+        }
     }
 
     /// Asks every set about its pending topics. Fails with the reason why a topic is still pending.

@@ -98,8 +98,8 @@ impl<'b> Batch<'b> {
     ) {
         let (sends, stats) = (&self.broker.sends, &self.broker.stats);
         let mut messages = take(&mut self.buffers.messages);
-        for (_, plan) in &self.plans {
-            register_requester(self.broker, plan, connection);
+        for (request, plan) in &self.plans {
+            register_requester(self.broker, request, plan, connection);
             self.planner.messages(plan, &self.scratch, &mut messages);
         }
         timer.messages(messages.len());
@@ -168,11 +168,18 @@ pub(super) fn recycle_list<A, B>(mut list: Vec<A>) -> Vec<B> {
 }
 
 /// If the send begins a request-reply call, records the connection on which its producer waits for the reply.
-fn register_requester(broker: &Broker, plan: &Plan<'_>, connection: &Connection) {
+fn register_requester(
+    broker: &Broker,
+    request: &SendRequest,
+    plan: &Plan<'_>,
+    connection: &Connection,
+) {
     if plan.expects_reply
         && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
             .get(property::REPLY_TO_CLIENT)
     {
-        broker.clients.register_requester(client, connection);
+        broker
+            .clients
+            .register_requester(client, connection, request.account(broker));
     }
 }

@@ -9,19 +9,14 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use minimq_common::acl::AccessControl;
-use minimq_protocol::acl_signature::ACCESS_KEY;
-use minimq_protocol::header::{
-    FLAG_FOLLOWS, FLAG_RESUMES, FOR_ACCOUNT, RETRY_AFTER_MS, SDK_PEER, SdkCaller,
-    SendMessageRequest,
-};
+use minimq_protocol::header::{FLAG_FOLLOWS, FLAG_RESUMES, RETRY_AFTER_MS, SendMessageRequest};
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::{Answers, DeferredAnswers};
 
 use crate::base::spawn;
 use crate::produce::Plan;
 use crate::quota::{Exceeded, SendQuotas};
-use crate::requests::context::SendRequest;
+use crate::requests::context::{SendRequest, account_of};
 use crate::services::Broker;
 
 /// A refusal is sent after this time, which slows down a producer that tries again at once. The connection is served meanwhile,
@@ -61,14 +56,7 @@ impl<'c> QuotaCheck<'c> {
         header: &SendMessageRequest<'c>,
         answers: &mut Answers<'_>,
     ) -> bool {
-        let account = self
-            .broker
-            .access
-            .as_ref()
-            .and_then(|control| match request {
-                SendRequest::FastPath(send) => send.access_key(),
-                SendRequest::Parsed(command) => account_of(control, command),
-            });
+        let account = request.account(self.broker);
         if self.last_topic_and_account != Some((header.topic, account)) {
             self.last_topic_and_account = Some((header.topic, account));
             self.quotas = self.broker.quotas.of_sends(header.topic, account);
@@ -157,21 +145,6 @@ pub(super) fn limit_reply(
     };
     quotas.charge(&single, &command.body, 1);
     None
-}
-
-/// The account that pays for a send which has passed access control.
-fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c str> {
-    // The proxy has made this request for a gRPC SDK client, whose account pays.
-    if command.ext.contains(SDK_PEER) {
-        return command.header::<SdkCaller<'_>>().ok()?.access_key;
-    }
-    // A slave that forwards a send names the client's account in `FOR_ACCOUNT`. Only an admin may charge another
-    // account.
-    let client_account = command
-        .ext
-        .get(FOR_ACCOUNT)
-        .filter(|_| control.is_signed_by_admin(command));
-    client_account.or_else(|| command.ext.get(ACCESS_KEY))
 }
 
 /// Counts a refusal, and returns its answer.

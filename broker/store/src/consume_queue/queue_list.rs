@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use minimq_protocol::name::JOURNAL_TOPIC;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::correct::{DurableExtent, QueueEnd};
 use super::queue::ConsumeQueue;
@@ -83,7 +84,8 @@ pub(super) struct QueueList {
     pub(super) listed: Vec<ListedQueue>,
     /// How many corrupt queues recovery has found. A wrong checksum of this file counts as one.
     pub(super) corrupt_count: u64,
-    deleted: DeletedTopics,
+    /// Shared with the table, which reads it without waiting for a write of the file.
+    pub(super) deleted: Arc<RwLock<DeletedTopics>>,
     /// For each topic that a journal record deleted: the offset of its previous deletion, which applies again if the
     /// record is truncated.
     previous_deletions: DeletedTopics,
@@ -110,7 +112,7 @@ impl QueueList {
             lost: Vec::new(),
             listed: Vec::new(),
             corrupt_count: 0,
-            deleted: DeletedTopics::new(),
+            deleted: Arc::default(),
             previous_deletions: DeletedTopics::new(),
             deleting: DeletedTopics::new(),
             topics_to_rebuild: TopicsToRebuild::new(),
@@ -150,7 +152,7 @@ impl QueueList {
     /// serves.
     fn leave_deletions_to_journal(&mut self) {
         self.topics_to_rebuild
-            .extend(std::mem::take(&mut self.deleted).into_keys());
+            .extend(std::mem::take(&mut *self.deleted.write()).into_keys());
         self.previous_deletions.clear();
         self.lacks_deletions = true;
     }
@@ -207,7 +209,7 @@ impl QueueList {
     /// Undoes the deletions whose journal records end after log offset `end`. Returns their topics, whose queues have
     /// to be rebuilt.
     pub(super) fn undo_deletions(&mut self, end: i64) -> Vec<Box<str>> {
-        let is_beyond_end = |topic: &str| self.deleted.get(topic) > Some(&end);
+        let is_beyond_end = |topic: &str| self.deleted.read().get(topic) > Some(&end);
         let undone: DeletedTopics = self
             .previous_deletions
             .extract_if(.., |topic, _| is_beyond_end(topic))
@@ -219,7 +221,7 @@ impl QueueList {
             } else {
                 0
             };
-            self.deleted.insert(topic.clone(), below);
+            self.deleted.write().insert(topic.clone(), below);
             self.topics_to_rebuild.insert(topic.clone());
             self.lost.retain(|lost| *lost.topic != **topic);
             self.listed.retain(|listed| *listed.topic != **topic);
@@ -241,14 +243,15 @@ impl QueueList {
         &self.lost
     }
 
-    pub(super) fn deleted(&self) -> &DeletedTopics {
-        &self.deleted
+    pub(super) fn deleted(&self) -> RwLockReadGuard<'_, DeletedTopics> {
+        self.deleted.read()
     }
 
     /// Records that messages of a topic below this log offset belong to a deleted topic. All of them must be on disk.
     pub(super) fn set_deleted(&mut self, topic: &str, below: i64) {
         self.deleting.remove(topic);
-        let known = self.deleted.entry(topic.into()).or_default();
+        let mut deleted = self.deleted.write();
+        let known = deleted.entry(topic.into()).or_default();
         if below > *known {
             *known = below;
             self.previous_deletions.remove(topic);
@@ -257,7 +260,7 @@ impl QueueList {
 
     /// As [`QueueList::set_deleted`], for a deletion that counts only as long as the log has the record that ends at `below`.
     pub(super) fn set_deleted_by_record(&mut self, topic: &str, below: i64) {
-        let previous_below = self.deleted.get(topic).copied().unwrap_or(0);
+        let previous_below = self.deleted.read().get(topic).copied().unwrap_or(0);
         self.set_deleted(topic, below);
         self.previous_deletions.insert(topic.into(), previous_below);
     }
@@ -296,7 +299,7 @@ impl QueueList {
         // matched, and is rebuilt.
         let has_only_filler =
             !was_clean_shutdown && queue.max_offset() > 0 && queue.physical_end() == 0;
-        if has_only_filler && self.deleted.contains_key(queue.topic()) {
+        if has_only_filler && self.deleted.read().contains_key(queue.topic()) {
             self.topics_to_rebuild.insert(queue.topic().into());
             return true;
         }
@@ -309,15 +312,16 @@ impl QueueList {
 
     /// Removes the deletions whose messages have all expired from the log.
     pub(super) fn prune_deletions(&mut self, log_start: i64) {
-        self.deleted.retain(|_, below| *below > log_start);
+        self.deleted.write().retain(|_, below| *below > log_start);
         self.previous_deletions
-            .retain(|topic, _| self.deleted.contains_key(topic));
+            .retain(|topic, _| self.deleted.read().contains_key(topic));
     }
 
     /// Lowers deletion offsets to `end`, the recovered end of the log, so that new messages do not count as deleted.
     /// Returns whether the file has to be written.
     pub(super) fn clamp_deletions(&mut self, end: i64) -> bool {
-        let beyond = self.deleted.values_mut().filter(|below| **below > end);
+        let mut deleted = self.deleted.write();
+        let beyond = deleted.values_mut().filter(|below| **below > end);
         let has_lowered = beyond.map(|below| *below = end).count() > 0;
         std::mem::take(&mut self.is_file_outdated) || has_lowered
     }
@@ -325,7 +329,7 @@ impl QueueList {
     /// Whether all messages of a queue belong to a deleted topic.
     pub(super) fn is_deleted(&self, queue: &ConsumeQueue) -> bool {
         queue.is_deleted()
-            || self.deleted.get(queue.topic()).is_some_and(|below| {
+            || self.deleted.read().get(queue.topic()).is_some_and(|below| {
                 // The queue's last record ends at or before the deletion. An end of 0 means that no entry refers to a
                 // record. That is excluded, since the queue may belong to the recreated topic and start with corrupt
                 // messages.
@@ -363,7 +367,7 @@ impl QueueList {
         }
         // A deletion is listed only while the log reaches back before it, so no message of a recreated topic can have
         // expired yet. An empty queue must therefore belong to the deleted topic, and is left out.
-        (!self.deleted.contains_key(topic))
+        (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }
 
@@ -377,7 +381,8 @@ impl QueueList {
             .iter()
             .filter(|q| q.max_offset() > 0 && !self.is_deleted(q));
         let mut lines: Vec<_> = listed.filter_map(|queue| self.line_of(queue)).collect();
-        let deleted = self.deleted.iter();
+        let deleted = self.deleted().clone();
+        let deleted = deleted.iter();
         lines.extend(
             deleted.map(|(topic, below)| match self.previous_deletions.get(topic) {
                 Some(previous_below) => format!("{topic}\t{DELETED}\t{below}\t{previous_below}\n"),
@@ -491,7 +496,8 @@ mod tests {
     fn the_last_deletion_of_a_topic_counts_up_to_the_end_of_the_log() {
         let mut queue_list = read("A\tdeleted\t700\nB\tdeleted\t400\nA\t0\t3\n");
         let deleted = |queue_list: &QueueList| {
-            let deleted = queue_list.deleted().iter();
+            let deleted = queue_list.deleted();
+            let deleted = deleted.iter();
             let text: Vec<_> = deleted.map(|(topic, at)| format!("{topic} {at}")).collect();
             text.join(", ")
         };

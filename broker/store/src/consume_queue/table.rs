@@ -32,14 +32,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dashmap::DashMap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::QueueSettings;
 use super::correct::DurableExtent;
 use super::deletions::{Deletions, QueueIdsByTopic};
 use super::parallel;
 use super::queue::ConsumeQueue;
-use super::queue_list::QueueList;
+use super::queue_list::{DeletedTopics, QueueList};
 use super::segments::SegmentIo;
 use crate::checkpoint::CheckpointContent;
 use crate::config::StoreConfig;
@@ -72,6 +72,7 @@ pub struct ConsumeQueues {
     /// The log offset below which a topic's messages are hidden.
     low_watermarks: DashMap<Box<str>, i64>,
     queue_list: Mutex<QueueList>,
+    deleted: Arc<RwLock<DeletedTopics>>,
     /// The eviction count of the cache of open files, as of the last sync of the file system.
     synced_evictions: AtomicU64,
 }
@@ -80,13 +81,15 @@ impl ConsumeQueues {
     /// A table without queues. Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
         let segment_io = Arc::new(SegmentIo::new(disk));
+        let queue_list = QueueList::new(&config.store_path_root_dir);
         Self {
             settings: QueueSettings::new(config),
             synced_evictions: segment_io.open_files.evictions().into(),
             segment_io,
             topics: DashMap::new(),
             low_watermarks: DashMap::new(),
-            queue_list: Mutex::new(QueueList::new(&config.store_path_root_dir)),
+            deleted: queue_list.deleted.clone(),
+            queue_list: Mutex::new(queue_list),
         }
     }
 
@@ -369,17 +372,17 @@ impl ConsumeQueues {
     /// The deleted topics whose messages may still be in the log, each with the log offset below which those messages
     /// lie.
     pub fn deleted_topics(&self) -> Vec<(Box<str>, i64)> {
-        self.queue_list
-            .lock()
-            .deleted()
-            .clone()
-            .into_iter()
-            .collect()
+        self.deleted.read().clone().into_iter().collect()
+    }
+
+    /// The log offset below which a topic's messages are deleted, if it is among the [deleted](Self::deleted_topics).
+    pub(crate) fn deleted_below(&self, topic: &str) -> Option<i64> {
+        self.deleted.read().get(topic).copied()
     }
 
     /// Whether the messages of a topic below this offset are known to be deleted.
     pub(crate) fn is_deleted(&self, topic: &str, below: i64) -> bool {
-        self.queue_list.lock().deleted().get(topic) >= Some(&below)
+        self.deleted_below(topic) >= Some(below)
     }
 
     /// As [`ConsumeQueues::delete_topics`], for a deletion whose journal record ends at `below` and is on disk. That

@@ -47,6 +47,7 @@ type WritableFile = (Arc<LogFile>, RegionWriter);
 
 /// The result of the recovery: a log whose end is known, with nothing after it in the last file.
 struct Recovered {
+    last_run: LastRun,
     scanned: ScanResult,
     files: Vec<Arc<LogFile>>,
     writable_file: Option<WritableFile>,
@@ -183,6 +184,7 @@ fn recover(
         scanned.queues.raise(topic, queue_id, next.get())
     });
     Ok(Recovered {
+        last_run,
         scanned,
         files,
         writable_file,
@@ -252,6 +254,7 @@ fn start(
     let counters = Arc::<Counters>::default();
     let checkpoint = Arc::new(open_checkpoint(&*disk, &root, &recovered, &counters)?);
     let Recovered {
+        last_run,
         scanned,
         files,
         writable_file,
@@ -350,6 +353,7 @@ fn start(
         epochs,
         epochs_before_start,
         counters,
+        last_run,
         report: scanned.report,
         next_file_timeout: Duration::from_millis(config.next_file_timeout_ms),
         preallocator_threads: Mutex::new(preallocator_threads),

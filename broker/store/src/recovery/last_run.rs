@@ -31,6 +31,15 @@ pub(crate) struct LastRun {
 }
 
 impl LastRun {
+    /// Whether records that readers have seen may be gone. A restored store looks like one that has crashed.
+    pub(crate) fn may_have_lost_end(self) -> bool {
+        match self.stop {
+            StopKind::Clean | StopKind::Kill => false,
+            StopKind::PowerCut => !self.had_sync_flush,
+            StopKind::Crash => true,
+        }
+    }
+
     pub(crate) fn read(disk: &dyn Disk, config: &StoreConfig) -> Self {
         // If the file does not give the last run's flush mode, assume the one that is configured now.
         let with_configured_flush = |stop| Self {

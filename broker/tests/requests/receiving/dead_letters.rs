@@ -12,7 +12,7 @@ async fn a_replayed_letter_comes_again_and_may_become_a_new_one() {
         scene.replay("0..9").await;
         scene.retries_arrive(round as i64).await;
         let again = scene.of("T", &[]).await;
-        assert_eq!(texts(&again), [format!("a{round}")]);
+        assert_eq!(texts(&again), ["a0"]);
         scene.done(again[0].reject()).await;
     }
     assert_eq!(
@@ -34,7 +34,7 @@ async fn a_replayed_letter_keeps_its_attempt_if_a_delivery_does_not_count() {
     scene
         .done(again[0].change(1000).with_ext("suspend", "true"))
         .await;
-    assert_eq!(texts(&scene.at(3_600_000, &[]).await), ["a1"]);
+    assert_eq!(texts(&scene.at(3_600_000, &[]).await), ["a0"]);
     assert_eq!(texts(&scene.at(7_200_000, &[]).await), NONE);
     assert_eq!(scene.dead_letters().await.len(), 2);
     scene.broker.stop().await;
@@ -178,7 +178,7 @@ async fn each_group_that_is_accepted_has_dead_letters_and_gets_them_again() {
             scene.broker.broker.settle().await;
             got(&scene.broker.call(pop(&group, "T", &[])).await).pop()
         });
-        assert_eq!(texts(&[again.await]), ["a1"], "{group}");
+        assert_eq!(texts(&[again.await]), ["a0"], "{group}");
     }
     scene.broker.stop().await;
 }

@@ -59,8 +59,8 @@ async fn higher_priorities_come_first_and_retries_keep_theirs_after_a_restart() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replayed_dead_letter_keeps_its_priority_in_either_order() {
     for (key, expected) in [
-        ("priorityOrderAsc=true", ["3-0", "2-1", "1-0", "0-0"]),
-        ("priorityOrderAsc=false", ["0-0", "1-0", "2-1", "3-0"]),
+        ("priorityOrderAsc=true", ["3-0", "2-0", "1-0", "0-0"]),
+        ("priorityOrderAsc=false", ["0-0", "1-0", "2-0", "3-0"]),
     ] {
         let scene = Scene::with_priorities(&[key], &["2"]).await;
         scene.done(scene.one_by_one(1).await[0].reject()).await;

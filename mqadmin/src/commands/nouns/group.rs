@@ -390,6 +390,7 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
         broker: args.broker.clone(),
         cluster: None,
     };
+    create_if_missing(cx, &args.group, &topic, &target).await?;
     let reset = Reset::to(args.to.ms, &args.group, &topic);
     // Only a terminal gets the summary line, which needs the offsets from before the seek.
     if !cx.is_on_terminal() || cx.dry_run {
@@ -399,6 +400,27 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
     let done = reset.run(cx, &target).await?;
     let line = seek_summary(args, &topic, &done.queues, &before.unwrap_or_default());
     Ok(offsets::report(Some(line), done))
+}
+
+/// Creates a group that has not run yet, so that it can be given a start in `topic`.
+async fn create_if_missing(
+    cx: &Context,
+    group: &str,
+    topic: &str,
+    target: &Target,
+) -> Result<(), Failure> {
+    // A mistyped topic must not leave a group behind.
+    target.brokers_with_topic(cx, topic).await?;
+    let Ok(target) = target.or_only_cluster(cx).await else {
+        return Ok(());
+    };
+    let sets = settings::current_settings(cx, Kind::Group, group, &target).await;
+    if sets.is_ok_and(|sets| sets.iter().all(Option::is_none)) {
+        write_changes(cx, group, Changes::default(), &target, "created").await?;
+        cx.reach
+            .warn(format!("there was no group {group}, so it is created"));
+    }
+    Ok(())
 }
 
 /// Summarizes a seek in one line. Omits the change in lag if the group's earlier offsets are not known.

@@ -209,7 +209,7 @@ async fn topic_in_catalog(
 }
 
 /// The current settings at each set that has the topic or group, and `None` for each set that would get it.
-async fn current_settings(
+pub(super) async fn current_settings(
     cx: &Context,
     kind: Kind,
     name: &str,

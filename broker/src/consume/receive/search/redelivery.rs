@@ -147,8 +147,8 @@ impl Search<'_> {
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A replayed dead letter starts with its old attempt count (`reconsume_times`), which may already be at the
-        // limit. Require a higher count, so that it is delivered at least once more.
+        // A retry starts with the attempts that it has had (`reconsume_times`), which may already be at the limit.
+        // Require a higher count, so that it is delivered at least once more.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
                 && worker.park_target(queue_ref, message).is_none()

@@ -1,0 +1,79 @@
+//! What a broker remembers of the offsets that it has exchanged on one connection. The connection's task owns it, so it
+//! needs no lock, and ends with the connection.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+use super::GroupQueue;
+use super::history::{History, Jump};
+
+/// A connection with more queues is forgotten, and then judged like a new one.
+const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
+
+/// One group's use of one queue on a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct QueueRead {
+    /// The history in which the consumer last got or showed a valid offset.
+    pub(super) history: Option<History>,
+    pub(super) has_pulled: bool,
+    /// The last move that the broker has imposed on the consumer.
+    pub(super) jump: Option<Jump>,
+    /// The consumer has asked for the group's offset, and there was none.
+    pub(super) awaits_start: bool,
+    /// The consumer has followed a seek, but the journal has refused the record of that.
+    pub(super) has_unrecorded_arrival: bool,
+}
+
+/// What a client has asked about a queue. These requests name no group.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Lookups {
+    /// The history to which the answers belong.
+    pub(super) history: History,
+    /// The answer to the last request for the queue's end.
+    pub(super) end: Option<i64>,
+    /// The time of the last search.
+    pub(super) time_ms: Option<i64>,
+}
+
+/// The keys are hashes of the names, so that a pull allocates nothing.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionReads {
+    pub(super) connection_id: u64,
+    hasher: RandomState,
+    reads: HashMap<u64, QueueRead>,
+    lookups: HashMap<u64, Lookups>,
+}
+
+impl ConnectionReads {
+    pub(crate) fn new(connection_id: u64) -> Self {
+        Self {
+            connection_id,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn read(&self, queue: GroupQueue<'_>) -> QueueRead {
+        let read = self.reads.get(&self.hasher.hash_one(queue));
+        read.copied().unwrap_or_default()
+    }
+
+    pub(super) fn read_mut(&mut self, queue: GroupQueue<'_>) -> &mut QueueRead {
+        bounded_entry(&mut self.reads, self.hasher.hash_one(queue))
+    }
+
+    pub(super) fn lookups(&self, topic: &str, queue_id: i32) -> Option<Lookups> {
+        let key = self.hasher.hash_one((topic, queue_id));
+        self.lookups.get(&key).copied()
+    }
+
+    pub(super) fn lookups_mut(&mut self, topic: &str, queue_id: i32) -> &mut Lookups {
+        bounded_entry(&mut self.lookups, self.hasher.hash_one((topic, queue_id)))
+    }
+}
+
+fn bounded_entry<V: Default>(map: &mut HashMap<u64, V>, key: u64) -> &mut V {
+    if map.len() > MAX_QUEUES_REMEMBERED {
+        map.clear();
+    }
+    map.entry(key).or_default()
+}

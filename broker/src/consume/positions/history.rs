@@ -1,0 +1,328 @@
+//! Decides whether to believe the offset that a consumer pulls from or commits. A running consumer keeps its offsets in
+//! memory, and two kinds of event make them wrong:
+//!
+//! - A *seek*: an operator has moved the group (`seek.rs`).
+//! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens at
+//!   offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
+//!
+//! An offset beyond a fork may belong to either *history* of the queue. It is believed if this broker has given the
+//! connection an offset since the fork, or if the group has already committed in the new history. Otherwise the consumer
+//! goes back to the fork.
+
+use minimq_store::StoreError;
+use minimq_store::internal::{QueueCursor, topic_deleted_at};
+
+use crate::base::may_block;
+use crate::clients::Membership;
+use crate::state::Fork;
+
+use super::connection::{ConnectionReads, QueueRead};
+use super::{GroupQueue, Positions};
+
+/// A consumer that keeps its own offsets, as a broadcasting one does, leaves no trace of the history that it has read. So
+/// its new connections are distrusted only for this long after a fork. RocketMQ's consumers find a new master within 33 s.
+const DISTRUST_OF_OWN_OFFSETS_MS: i64 = 120_000;
+
+/// Identifies the history of a topic's queues by the log offsets of the latest forks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct History {
+    deletion: Option<i64>,
+    log_fork: Option<i64>,
+}
+
+impl History {
+    /// A deletion is forgotten once the log has moved past it, which begins no new history.
+    pub(crate) fn is_recreated_since(self, earlier: Self) -> bool {
+        self.deletion.is_some() && self.deletion != earlier.deletion
+    }
+
+    fn has_forked_since(self, earlier: Self) -> bool {
+        self.is_recreated_since(earlier) || self.log_fork != earlier.log_fork
+    }
+}
+
+/// The offset of a pull, and what the request shows of its sender.
+#[derive(Clone, Copy)]
+pub(crate) struct PullOffset {
+    pub(crate) offset: i64,
+    pub(crate) commits: bool,
+    pub(crate) may_wait: bool,
+}
+
+/// How a commit has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CommitKind {
+    /// One-way, or as part of a pull. Only consumers commit like that.
+    Unconfirmed,
+    Confirmed,
+}
+
+/// How to get a consumer to another offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Redirect {
+    /// Answer with the messages from there.
+    Serve(i64),
+    /// Answer without messages, and name the offset as the next one.
+    Suggest(i64),
+    /// Answer that the offset has moved. Only this makes every client forget what it was going to commit, but
+    /// RocketMQ's push consumers then pause for 10 s.
+    Move(i64),
+}
+
+/// A move that the broker imposes on a consumer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Jump {
+    from: i64,
+    to: i64,
+    has_arrived: bool,
+}
+
+impl Jump {
+    /// The jump after a believed pull. `None` if the consumer has gone back by itself.
+    fn after_pull_at(self, offset: i64) -> Option<Self> {
+        (offset >= self.to).then_some(Self {
+            has_arrived: true,
+            ..self
+        })
+    }
+
+    /// Whether a commit stems from before the jump. Clients repeat their last commit until they have consumed further.
+    fn outdates(self, commit: i64, pulled_to: i64) -> bool {
+        if self.to > self.from {
+            commit < self.to
+        } else {
+            commit > pulled_to.max(self.to) && commit <= self.from
+        }
+    }
+}
+
+/// The offsets of a queue that a consumer may have from another history.
+struct Distrust {
+    above: i64,
+    resume_at: i64,
+    is_recreated: bool,
+}
+
+impl Positions {
+    /// Called when this broker becomes master, and consumers may have read messages that it lacks.
+    pub(crate) fn record_fork(&self) {
+        // The fork must apply before the journal takes changes, so it gets there with the next snapshot.
+        self.log.tables().forks.add(Fork {
+            log_offset: self.log.end(),
+            at_ms: self.clock.now_ms(),
+        });
+        self.log.request_snapshot();
+    }
+
+    pub(crate) fn history_of(&self, topic: &str) -> History {
+        History {
+            deletion: topic_deleted_at(&self.store, topic),
+            log_fork: (self.log.tables().forks.latest()).map(|fork| fork.log_offset),
+        }
+    }
+
+    /// Called when a consumer asks for its group's offset, and so gives up the one that it had.
+    pub(crate) fn record_query(&self, reads: &mut ConnectionReads, queue: GroupQueue<'_>) {
+        *reads.read_mut(queue) = QueueRead {
+            history: Some(self.history_of(queue.topic)),
+            awaits_start: !self.offsets.has_offsets(queue.group, queue.topic),
+            ..QueueRead::default()
+        };
+    }
+
+    /// Returns where a pull has to continue, unless its offset is believed.
+    pub(crate) fn judge_pull(
+        &self,
+        reads: &mut ConnectionReads,
+        queue: GroupQueue<'_>,
+        pull: PullOffset,
+    ) -> Option<Redirect> {
+        let (history, mut read) = (self.history_of(queue.topic), reads.read(queue));
+        // Tools neither commit nor wait, and must get the offset that they ask for.
+        let is_consumer =
+            || pull.commits || pull.may_wait || self.membership(reads, queue).is_some();
+        let target = self.seek_target(queue);
+        let redirect = match target.filter(|_| !self.config.get().is_slave() && is_consumer()) {
+            Some(target) if pull.offset == target || read.has_unrecorded_arrival => {
+                read.has_unrecorded_arrival = self.end_seek(queue).is_err();
+                None
+            }
+            // A push consumer also gets a notice of the seek. After a `Move`, it would go to the target twice.
+            Some(target) => Some(match read.jump {
+                Some(jump) if jump.to == target && !jump.has_arrived => Redirect::Move(target),
+                _ => Redirect::Suggest(target),
+            }),
+            None => {
+                read.has_unrecorded_arrival = false;
+                let distrust = self.distrust(reads, queue, history, pull);
+                distrust.map(|distrust| match distrust.is_recreated || pull.commits {
+                    true => Redirect::Move(distrust.resume_at),
+                    false => Redirect::Serve(distrust.resume_at),
+                })
+            }
+        };
+        read.has_pulled = true;
+        if matches!(redirect, None | Some(Redirect::Serve(_))) {
+            read.history = Some(history);
+        }
+        read.jump = match redirect {
+            None => read.jump.and_then(|jump| jump.after_pull_at(pull.offset)),
+            Some(redirect @ (Redirect::Serve(to) | Redirect::Suggest(to) | Redirect::Move(to))) => {
+                Some(Jump {
+                    from: pull.offset,
+                    to,
+                    has_arrived: matches!(redirect, Redirect::Serve(_)),
+                })
+            }
+        };
+        *reads.read_mut(queue) = read;
+        redirect
+    }
+
+    /// Returns the offset to store for a commit, or `None` if the stored one stays.
+    pub(crate) fn judge_commit(
+        &self,
+        reads: &ConnectionReads,
+        queue: GroupQueue<'_>,
+        offset: i64,
+        kind: CommitKind,
+    ) -> Option<i64> {
+        let is_by_operator = self.is_by_operator(reads, queue, kind);
+        if let Some(target) = self.seek_target(queue) {
+            let ends_seek = is_by_operator || offset == target;
+            return (ends_seek && self.end_seek(queue).is_ok()).then_some(offset);
+        }
+        if is_by_operator {
+            return Some(offset);
+        }
+        if let Some(jump) = reads.read(queue).jump
+            && jump.outdates(offset, self.pulled_to(queue).unwrap_or(0))
+        {
+            return None;
+        }
+        let as_pull = PullOffset {
+            offset,
+            commits: true,
+            may_wait: false,
+        };
+        let distrust = self.distrust(reads, queue, self.history_of(queue.topic), as_pull);
+        Some(distrust.map_or(offset, |distrust| distrust.resume_at))
+    }
+
+    /// Whether a commit comes from a tool that sets a group's offset, and not from a consumer.
+    pub(super) fn is_by_operator(
+        &self,
+        reads: &ConnectionReads,
+        queue: GroupQueue<'_>,
+        kind: CommitKind,
+    ) -> bool {
+        kind == CommitKind::Confirmed
+            && !reads.read(queue).has_pulled
+            && self.membership(reads, queue).is_none()
+    }
+
+    /// `None` if the offset is believed to belong to `history`, the current one.
+    fn distrust(
+        &self,
+        reads: &ConnectionReads,
+        queue: GroupQueue<'_>,
+        history: History,
+        pull: PullOffset,
+    ) -> Option<Distrust> {
+        let known = reads.read(queue).history;
+        // A client that looks up offsets before its first pull chooses its position by the answers.
+        let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
+        if pull.offset <= 0
+            || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())
+        {
+            return None;
+        }
+        let GroupQueue {
+            group,
+            topic,
+            queue_id,
+        } = queue;
+        let stored = self.offsets.get(group, topic, queue_id);
+        let stored = stored.filter(|offset| *offset >= 0);
+        let at_deletion = history.deletion.map(|_| Distrust {
+            above: 0,
+            resume_at: 0,
+            is_recreated: true,
+        });
+        let at_fork = |fork: Fork| {
+            let end = self.end_at_fork(topic, queue_id, fork);
+            Distrust {
+                above: end,
+                resume_at: end,
+                is_recreated: false,
+            }
+        };
+        let mut forks = self.log_forks_after(history.deletion);
+        let mut distrust =
+            if let Some(known) = known {
+                // This connection has read the queue before a fork.
+                match history.is_recreated_since(known) {
+                    true => at_deletion?,
+                    false => at_fork(forks.find(|fork| Some(fork.log_offset) > known.log_fork)?),
+                }
+            } else if stored.is_some()
+                || pull.commits
+                || self.membership(reads, queue) == Some(Membership::SharesOffsets)
+            {
+                // The group may not have read anything since the first fork that its commits have not passed.
+                let mut all = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
+                all.peek()?;
+                all.find(|fork| stored.unwrap_or(0) <= fork.above)
+                    .or_else(|| {
+                        // Other members have, but no member can have read further than this broker has answered.
+                        Some(Distrust {
+                            above: self.pulled_to(queue).filter(|to| Some(*to) >= stored)?,
+                            resume_at: stored?,
+                            is_recreated: false,
+                        })
+                    })?
+            } else {
+                let now_ms = self.clock.now_ms();
+                at_fork(forks.find(|fork| {
+                    pull.may_wait && now_ms - fork.at_ms < DISTRUST_OF_OWN_OFFSETS_MS
+                })?)
+            };
+        // What the group has committed is valid, and what the queue no longer has cannot be read again.
+        let floor = stored.unwrap_or(0).max(self.first_offset(topic, queue_id));
+        distrust.resume_at = distrust.resume_at.max(floor);
+        (pull.offset > distrust.above.max(floor)).then_some(distrust)
+    }
+
+    /// Where a consumer that keeps its own offsets resumes if it asks for one beyond the end of a queue.
+    pub(crate) fn end_at_last_fork(&self, topic: &str, queue_id: i32) -> Option<i64> {
+        let fork = self.log_forks_after(None).last()?;
+        Some(self.end_at_fork(topic, queue_id, fork))
+    }
+
+    /// The forks of the log, oldest first, except those before a topic's deletion or before the log's start.
+    fn log_forks_after(&self, deletion: Option<i64>) -> impl Iterator<Item = Fork> + use<> {
+        let from = deletion
+            .unwrap_or(0)
+            .max(self.store.log().min_offset().get());
+        let forks = self.log.tables().forks.all().into_iter();
+        forks.filter(move |fork| fork.log_offset >= from)
+    }
+
+    /// Where a queue ended at a fork. If that cannot be read, its start: repeating is better than skipping.
+    fn end_at_fork(&self, topic: &str, queue_id: i32, fork: Fork) -> i64 {
+        let search = |queue| -> Result<i64, StoreError> {
+            Ok(QueueCursor::at_log_offset(queue, fork.log_offset)?.offset())
+        };
+        let queue = self.store.queues().get(topic, queue_id);
+        may_block(|| queue.and_then(|queue| search(queue).ok())).unwrap_or(0)
+    }
+
+    fn membership(&self, reads: &ConnectionReads, queue: GroupQueue<'_>) -> Option<Membership> {
+        self.clients.membership(queue.group, reads.connection_id)
+    }
+
+    fn pulled_to(&self, queue: GroupQueue<'_>) -> Option<i64> {
+        self.stats
+            .pulled_to(queue.group, queue.topic, queue.queue_id)
+    }
+}

@@ -1,0 +1,57 @@
+//! Moves a group that pulls. The target is stored as the group's offset, and the seek stays *pending* until the group
+//! pulls or commits there. Meanwhile `history.rs` sends its pulls to the target, and ignores its other commits. So a seek
+//! also reaches the consumers that ignore notices, or are not connected at the moment.
+
+use crate::base::Refusal;
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{QueueOffsets, Seek, seek_changes};
+
+use super::{GroupQueue, Positions};
+
+impl Positions {
+    pub(crate) fn seek(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        (group, topic): (&str, &str),
+        targets: &QueueOffsets,
+    ) -> Result<(), Refusal> {
+        for &queue_id in targets.keys() {
+            self.check_commit(group, topic, queue_id)?;
+        }
+        // First, so that no commit of a running consumer replaces a target.
+        writer.write(seek_changes(&Seek {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            queue_ids: targets.keys().copied().collect(),
+            is_pending: true,
+        }))?;
+        targets.iter().try_for_each(|(&queue_id, &target)| {
+            self.write_offset(writer, (group, topic, queue_id), target)
+        })
+    }
+
+    /// The target of a pending seek.
+    pub(super) fn seek_target(&self, queue: GroupQueue<'_>) -> Option<i64> {
+        let GroupQueue {
+            group,
+            topic,
+            queue_id,
+        } = queue;
+        let is_pending = self.log.tables().seeks.is_pending(group, topic, queue_id);
+        is_pending.then(|| self.offsets.get(group, topic, queue_id))?
+    }
+
+    /// Whether this slave has to leave a pull to its master, which alone can end a seek.
+    pub(crate) fn leaves_seek_to_master(&self, queue: GroupQueue<'_>) -> bool {
+        self.config.get().is_slave() && !self.is_master_away() && self.seek_target(queue).is_some()
+    }
+
+    pub(super) fn end_seek(&self, queue: GroupQueue<'_>) -> Result<(), Refusal> {
+        self.log.writer()?.write(seek_changes(&Seek {
+            group: queue.group.to_owned(),
+            topic: queue.topic.to_owned(),
+            queue_ids: [queue.queue_id].into(),
+            is_pending: false,
+        }))
+    }
+}

@@ -1,0 +1,186 @@
+//! Stores where a group starts in all queues of a topic, when it first reads one of them. A queue that later lacks an
+//! offset must therefore have been added, and is read from its beginning.
+//!
+//! A pulling consumer chooses its start itself, and its heartbeat does not tell the choice: it has no time, and Java's
+//! polling consumer always claims to start at the end. But the consumer looks up the queue's end or searches for its time,
+//! and then pulls or commits there. The other queues start by the same rule.
+
+use minimq_protocol::name;
+use minimq_store::StoreError;
+
+use crate::base::{Refusal, may_block};
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{MAX_QUEUES, QueueOffsets, offset_changes};
+
+use super::connection::ConnectionReads;
+use super::{GroupQueue, Positions};
+
+/// What a client asks about a queue.
+#[derive(Clone, Copy)]
+pub(crate) enum Lookup {
+    Start,
+    /// With the answer.
+    End(i64),
+    Time(i64),
+}
+
+impl Positions {
+    pub(crate) fn record_lookup(
+        &self,
+        reads: &mut ConnectionReads,
+        (topic, queue_id): (&str, i32),
+        lookup: Lookup,
+    ) {
+        let lookups = reads.lookups_mut(topic, queue_id);
+        lookups.history = self.history_of(topic);
+        match lookup {
+            Lookup::Start => {}
+            Lookup::End(end) => lookups.end = Some(end),
+            Lookup::Time(time_ms) => lookups.time_ms = Some(time_ms),
+        }
+    }
+
+    /// Whether a group without an offset in a queue has to read it from the beginning, whatever it would choose.
+    pub(super) fn must_read_all(&self, group: &str, topic: &str) -> bool {
+        self.offsets.has_offsets(group, topic) || self.may_have_unknown_readers(topic)
+    }
+
+    /// The offset for a group that has none in a queue, or `None` if its consumer may choose. Reads the disk.
+    pub(crate) fn default_offset(&self, queue: GroupQueue<'_>) -> Option<i64> {
+        let (topic, queue_id) = (queue.topic, queue.queue_id);
+        let exists = self.queue_ids(topic).contains(&queue_id);
+        let starts_at_beginning = exists && self.must_read_all(queue.group, topic)
+            || self.is_fully_in_memory(topic, queue_id) && self.is_young(topic);
+        starts_at_beginning.then(|| self.first_offset(topic, queue_id))
+    }
+
+    /// Whether all messages of a topic are still in memory. As in RocketMQ, a new group then gets them all.
+    fn is_young(&self, topic: &str) -> bool {
+        self.queue_ids(topic)
+            .all(|queue_id| self.is_fully_in_memory(topic, queue_id))
+    }
+
+    fn queue_ids(&self, topic: &str) -> std::ops::Range<i32> {
+        0..self.topics.queue_count(topic).min(MAX_QUEUES)
+    }
+
+    /// Called with the believed offset of a consumer's pull or commit. Stores the group's start if this is its first read.
+    pub(crate) fn start_if_new(
+        &self,
+        reads: &mut ConnectionReads,
+        queue: GroupQueue<'_>,
+        offset: i64,
+    ) {
+        if !reads.read(queue).awaits_start || self.config.get().is_slave() {
+            return;
+        }
+        let is_new = !self.offsets.has_offsets(queue.group, queue.topic)
+            && !name::is_system_group(queue.group)
+            && !name::BUILT_IN_GROUPS.contains(&queue.group);
+        // After a failure, the next pull tries again.
+        if !is_new || may_block(|| self.start_like(reads, queue, offset)).is_ok() {
+            reads.read_mut(queue).awaits_start = false;
+        }
+    }
+
+    /// Starts a group in all queues by the rule that has led its consumer to `offset` in one of them.
+    fn start_like(
+        &self,
+        reads: &ConnectionReads,
+        queue: GroupQueue<'_>,
+        offset: i64,
+    ) -> Result<(), Refusal> {
+        let (group, topic) = (queue.group, queue.topic);
+        let lookups_of = |queue_id| reads.lookups(topic, queue_id).unwrap_or_default();
+        let lookups = lookups_of(queue.queue_id);
+        let has_chosen = self.default_offset(queue).is_none();
+        if has_chosen && lookups.end == Some(offset) {
+            let end_of = |queue_id| {
+                let end = self.store.reader().max_offset(topic, queue_id).get();
+                lookups_of(queue_id).end.unwrap_or(end).min(end)
+            };
+            self.store_start(group, topic, &self.for_each_queue(topic, end_of))?;
+            self.new_sets.announce(group, topic, self.clock.now_ms());
+            return Ok(());
+        }
+        if let Some(time_ms) = lookups.time_ms {
+            let starts = self.offsets_at(topic, time_ms)?;
+            // RocketMQ's clients get the message nearest to their time, which may be the one before it.
+            let is_near = |start: &i64| start.abs_diff(offset) <= 1;
+            if starts.get(&queue.queue_id).is_some_and(is_near) {
+                self.store_start(group, topic, &starts)?;
+                self.new_sets.announce(group, topic, time_ms);
+                return Ok(());
+            }
+        }
+        // Whatever else the consumer has chosen tells nothing about the other queues.
+        let mut starts = self.first_offsets(topic);
+        if has_chosen && let Some(start) = starts.get_mut(&queue.queue_id) {
+            let end = self.store.reader().max_offset(topic, queue.queue_id).get();
+            *start = offset.min(end).max(*start);
+        }
+        self.store_start(group, topic, &starts)
+    }
+
+    /// Called when another broker set announces that a group has started there with the messages since a time.
+    pub(crate) fn start_as_announced(
+        &self,
+        queue: GroupQueue<'_>,
+        since_ms: i64,
+    ) -> Result<(), Refusal> {
+        if self.default_offset(queue).is_some() {
+            return Ok(());
+        }
+        self.store_start(
+            queue.group,
+            queue.topic,
+            &self.offsets_at(queue.topic, since_ms)?,
+        )
+    }
+
+    fn store_start(&self, group: &str, topic: &str, starts: &QueueOffsets) -> Result<(), Refusal> {
+        let mut writer = self.log.writer()?;
+        if self.offsets.has_offsets(group, topic) {
+            return Ok(());
+        }
+        self.write_starts(&mut writer, group, topic, starts)?;
+        drop(writer);
+        for (&queue_id, &start) in starts {
+            self.record_late_start(group, topic, queue_id, start);
+        }
+        Ok(())
+    }
+
+    /// Writes a group's first offsets in a topic, if the offset table has room for all of them.
+    pub(super) fn write_starts(
+        &self,
+        writer: &mut Writer<'_, StoreLog>,
+        group: &str,
+        topic: &str,
+        starts: &QueueOffsets,
+    ) -> Result<(), Refusal> {
+        let Some(&last_queue_id) = starts.keys().next_back() else {
+            return Ok(());
+        };
+        // If the last queue's offset still fits after all the others, they all fit.
+        let count = self.offsets.len() + starts.len() - 1;
+        self.check_new_offset_at_count(count, (group, topic, last_queue_id))?;
+        let max_queues = writer.max_queues_per_change();
+        writer.write(offset_changes(&group.into(), topic, starts, max_queues))
+    }
+
+    pub(super) fn first_offsets(&self, topic: &str) -> QueueOffsets {
+        self.for_each_queue(topic, |queue_id| self.first_offset(topic, queue_id))
+    }
+
+    fn for_each_queue(&self, topic: &str, offset_of: impl Fn(i32) -> i64) -> QueueOffsets {
+        self.queue_ids(topic)
+            .map(|id| (id, offset_of(id)))
+            .collect()
+    }
+
+    fn offsets_at(&self, topic: &str, time_ms: i64) -> Result<QueueOffsets, StoreError> {
+        let offset_of = |id| Ok((id, self.first_offset_at_or_after(topic, id, time_ms)?));
+        self.queue_ids(topic).map(offset_of).collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! The table of pending seeks: the queues in which an operator has moved a consumer group, and whose consumers have yet
+//! to follow. The target of such a seek is the group's stored offset.
+
+use std::collections::BTreeSet;
+
+use super::nested_map::NestedMap;
+use super::{Change, Seek};
+
+/// The most queue ids in one change, so that it fits into the smallest log file.
+const IDS_PER_CHANGE: usize = 64;
+
+/// The entries, with the group as the outer key and the topic as the inner key.
+#[derive(Debug, Default)]
+pub(crate) struct Seeks(NestedMap<Seek>);
+
+impl Seeks {
+    pub(crate) fn is_pending(&self, group: &str, topic: &str, queue_id: i32) -> bool {
+        let is_listed = |seek: &Seek| seek.queue_ids.contains(&queue_id);
+        self.0.read(group, topic, is_listed).unwrap_or(false)
+    }
+
+    pub(super) fn apply(&self, mut change: Seek) {
+        let pending = self.0.get(&change.group, &change.topic);
+        let pending = pending.map_or_else(BTreeSet::new, |seek| seek.queue_ids);
+        change.queue_ids = if change.is_pending {
+            &pending | &change.queue_ids
+        } else {
+            &pending - &change.queue_ids
+        };
+        change.is_pending = true;
+        if change.queue_ids.is_empty() {
+            self.0.remove(&change.group, &change.topic);
+        } else {
+            self.0
+                .insert(change.group.clone(), change.topic.clone(), change);
+        }
+    }
+
+    /// Removes the group's seeks in `topic`, or all of its seeks if `topic` is `None`.
+    pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
+        match topic {
+            Some(topic) => self.0.remove(group, topic),
+            None => self.0.remove_outer(group),
+        }
+    }
+
+    pub(super) fn remove_topic(&self, topic: &str) {
+        self.0.remove_inner(topic);
+    }
+
+    /// The changes that rebuild this table, for a journal snapshot.
+    pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
+        self.0
+            .batches()
+            .map(|batch| batch.iter().flat_map(seek_changes).collect())
+    }
+
+    pub(super) fn swap(&self, other: &Self) {
+        self.0.swap(&other.0);
+    }
+}
+
+/// A seek as changes of limited size.
+pub(crate) fn seek_changes(seek: &Seek) -> Vec<Change> {
+    let part = |ids: &[i32]| Seek {
+        group: seek.group.clone(),
+        topic: seek.topic.clone(),
+        queue_ids: ids.iter().copied().collect(),
+        is_pending: seek.is_pending,
+    };
+    let ids = Vec::from_iter(seek.queue_ids.iter().copied());
+    Vec::from_iter(ids.chunks(IDS_PER_CHANGE).map(part).map(Change::Seek))
+}

@@ -1,0 +1,303 @@
+//! Where a group that pulls goes on: at its first start, after a seek, and after its queue has lost messages.
+
+use minimq_protocol::body::ResetOffsetBody;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::{Command, Language};
+use minimq_test_servers::LocalCluster;
+use minimq_testkit::wait::until_async;
+
+use super::floors::purge;
+use super::journal::{delete_topic, done};
+use super::support::wire::{Consumer, Pull, Send, Wire, number, ok};
+use super::support::{Harness, START_MS, manual_time};
+
+const QUEUES: i32 = 3;
+const MOVED: i32 = response::PULL_OFFSET_MOVED;
+const NO_MESSAGE: i32 = response::PULL_NOT_FOUND;
+const MEMBER: Consumer<'_> = Consumer {
+    group: "G",
+    broadcasting: false,
+    topics: &[("T", "*")],
+};
+
+/// Sends `count` messages to each queue of T.
+async fn send(broker: &Harness, count: i64) {
+    let mut producer = broker.connect().await;
+    for queue_id in 0..QUEUES {
+        let mut end = 0;
+        for _ in 0..count {
+            let answer = producer.send(&Send::new("T", queue_id, b"x")).await;
+            end = number(&answer, "queueOffset") + 1;
+        }
+        broker.until_readable("T", queue_id, end).await;
+    }
+}
+
+/// Creates T. In each queue, message 0 has expired, and messages 1 and 2 are old.
+async fn with_old_topic(broker: Harness) -> Harness {
+    broker.create_topic("T", QUEUES).await;
+    send(&broker, 1).await;
+    done(&broker, purge("T")).await;
+    send(&broker, 2).await;
+    broker
+}
+
+fn about(code: i32, queue_id: i32) -> Command {
+    Command::request(code)
+        .with_ext("consumerGroup", "G")
+        .with_ext("topic", "T")
+        .with_ext("queueId", &queue_id.to_string())
+}
+
+async fn query(wire: &mut Wire, queue_id: i32) -> Option<i64> {
+    let answer = wire
+        .call(&about(request::QUERY_CONSUMER_OFFSET, queue_id))
+        .await;
+    (answer.code != response::QUERY_NOT_FOUND).then(|| number(&answer, "offset"))
+}
+
+async fn commit(wire: &mut Wire, offset: i64) {
+    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0);
+    ok(&wire
+        .call(&commit.with_ext("commitOffset", &offset.to_string()))
+        .await);
+}
+
+/// The answer's code and next offset, for a long poll of queue 0 that ends at once.
+async fn pull(wire: &mut Wire, offset: i64, commit: Option<i64>) -> (i32, i64) {
+    let pull = Pull {
+        suspend_ms: Some(0),
+        commit,
+        ..Pull::new("T", 0, offset)
+    };
+    let pulled = wire.pull(&pull).await;
+    (pulled.code, pulled.next)
+}
+
+/// Begins to read queue 0 as a new consumer does: at the answer to `lookup`, or else at offset 0.
+async fn start(broker: &Harness, lookup: Option<Command>) {
+    let mut wire = broker.connect().await;
+    assert_eq!(query(&mut wire, 0).await, None);
+    let offset = match lookup {
+        Some(lookup) => number(&wire.call(&lookup).await, "offset"),
+        None => 0,
+    };
+    wire.pull(&Pull::new("T", 0, offset)).await;
+}
+
+fn end() -> Option<Command> {
+    Some(about(request::GET_MAX_OFFSET, 0))
+}
+
+/// What a new member is told about each queue.
+async fn offsets(broker: &Harness) -> Vec<i64> {
+    let (mut wire, mut offsets) = (broker.connect().await, Vec::new());
+    for queue_id in 0..broker.broker.topics.get("T").unwrap().read_queue_nums {
+        offsets.extend(query(&mut wire, queue_id).await);
+    }
+    offsets
+}
+
+async fn member(broker: &Harness) -> Wire {
+    let mut wire = broker.connect().await;
+    ok(&wire.heartbeat("member", &MEMBER).await);
+    wire
+}
+
+fn seek(timestamp: i64) -> Command {
+    Command::request(request::INVOKE_BROKER_TO_RESET_OFFSET)
+        .with_ext("topic", "T")
+        .with_ext("group", "G")
+        .with_ext("timestamp", &timestamp.to_string())
+        .with_ext("isForce", "true")
+}
+
+/// A broker on a copy of the store as it is now, as a restore leaves it: with no word on how it has stopped.
+fn backup(broker: &Harness) -> impl Future<Output = Harness> + use<> {
+    let folder = broker.copy_of_store();
+    std::fs::write(folder.path().join("store/abort"), "").unwrap();
+    Harness::start_in(folder, &[])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_pull_stores_the_start_of_all_queues_and_later_ones_start_at_their_beginning() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    start(&broker, end()).await;
+    send(&broker, 2).await;
+    broker.create_topic("T", QUEUES + 1).await;
+    let broker = broker.restart().await;
+    assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_starts_at_its_time_in_all_queues() {
+    let (environment, time) = manual_time();
+    let broker = with_old_topic(Harness::start_with(environment, &[]).await).await;
+    time.advance(std::time::Duration::from_secs(10));
+    send(&broker, 2).await;
+    let search = about(request::SEARCH_OFFSET_BY_TIMESTAMP, 0);
+    start(
+        &broker,
+        Some(search.with_ext("timestamp", &(START_MS + 9000).to_string())),
+    )
+    .await;
+    assert_eq!(offsets(&broker).await, [3, 3, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_only_looks_at_the_end_does_not_start_there() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = member(&broker).await;
+    assert_eq!(query(&mut wire, 0).await, None);
+    wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+    assert!(offsets(&broker).await.is_empty());
+    pull(&mut wire, 0, None).await;
+    assert_eq!(offsets(&broker).await, [1, 1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_queue_of_an_old_topic_does_not_make_a_group_read_the_others_from_the_beginning() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    broker.create_topic("T", QUEUES + 1).await;
+    let mut wire = member(&broker).await;
+    assert_eq!(query(&mut wire, QUEUES).await, None);
+    wire.call(&about(request::GET_MAX_OFFSET, QUEUES)).await;
+    wire.pull(&Pull::new("T", QUEUES, 0)).await;
+    assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_at_one_set_is_stored_at_the_other_too() {
+    let cluster = LocalCluster::start(1);
+    let joined = format!("namesrvAddr={}", cluster.name_servers()[0]);
+    let first = with_old_topic(Harness::start(&[&joined]).await).await;
+    let second = with_old_topic(Harness::start(&[&joined, "brokerName=b1"]).await).await;
+    // A set lets a group choose its start once it has heard from the others.
+    for set in [&first, &second] {
+        until_async("the discovery", async || offsets(set).await.is_empty()).await;
+    }
+    start(&second, end()).await;
+    until_async("the start", async || offsets(&first).await == [3, 3, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seek_moves_a_consumer_that_ignores_its_notice_also_after_a_restart() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = member(&broker).await;
+    commit(&mut wire, 3).await;
+    done(&broker, seek(0)).await;
+    commit(&mut wire, 3).await;
+    let broker = broker.restart().await;
+    let mut wire = member(&broker).await;
+    assert_eq!(pull(&mut wire, 3, Some(3)).await, (NO_MESSAGE, 1));
+    assert_eq!(pull(&mut wire, 3, Some(3)).await, (MOVED, 1));
+    assert_eq!(offsets(&broker).await, [1, 1, 1]);
+    assert_eq!(pull(&mut wire, 1, Some(3)).await, (0, 3));
+    assert_eq!(offsets(&broker).await, [1, 1, 1]);
+    assert_eq!(pull(&mut wire, 3, Some(2)).await, (NO_MESSAGE, 3));
+    assert_eq!(offsets(&broker).await, [2, 1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_poller_does_not_undo_a_seek_to_the_end_by_repeating_its_last_commit() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = member(&broker).await;
+    done(&broker, seek(-1)).await;
+    assert_eq!(pull(&mut wire, 2, None).await, (NO_MESSAGE, 3));
+    assert_eq!(pull(&mut wire, 3, None).await, (NO_MESSAGE, 3));
+    commit(&mut wire, 2).await;
+    assert_eq!(offsets(&broker).await, [3, 3, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seek_ends_a_long_poll_and_its_notice_has_the_form_that_the_member_reads() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = broker.connect().await;
+    let mut heartbeat = Command::request(request::HEART_BEAT).with_body(MEMBER.heartbeat("cpp"));
+    heartbeat.language = Language::Cpp;
+    ok(&wire.call(&heartbeat).await);
+    let long_poll = Pull {
+        suspend_ms: Some(600_000),
+        ..Pull::new("T", 0, 3)
+    };
+    let mut poller = broker.connect().await;
+    let opaque = poller.write(&long_poll.command()).await;
+    until_async("the poll", async || broker.broker.held.len() == 1).await;
+    let moved = ResetOffsetBody::from_json(&broker.call(seek(0)).await.body).unwrap();
+    assert_eq!(poller.answer(opaque).await.code, NO_MESSAGE);
+    let notice = loop {
+        let command = wire.next().await.unwrap();
+        if command.code == request::RESET_CONSUMER_CLIENT_OFFSET {
+            break command;
+        }
+    };
+    assert_eq!(notice.body, moved.to_json_for_cpp());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seek_of_broadcasting_pollers_is_refused() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let broadcasting = Consumer {
+        broadcasting: true,
+        ..MEMBER
+    };
+    let body = broadcasting
+        .heartbeat("cache@1")
+        .replace("PASSIVELY", "ACTIVELY");
+    done(
+        &broker,
+        Command::request(request::HEART_BEAT).with_body(body),
+    )
+    .await;
+    let refusal = broker.call(seek(0)).await;
+    assert!(refusal.remark().contains("cache@1 polls"), "{refusal:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_restart() {
+    let original = with_old_topic(Harness::start(&[]).await).await;
+    commit(&mut original.connect().await, 2).await;
+    let broker = backup(&original).await;
+    send(&broker, 5).await;
+    let broker = broker.restart().await;
+
+    // The consumer had read up to 6 at the original.
+    let poll = Pull::new("T", 0, 6);
+    assert_eq!(broker.connect().await.pull(&poll).await.messages.len(), 5);
+    let mut wire = member(&broker).await;
+    commit(&mut wire, 6).await;
+    assert_eq!(pull(&mut wire, 6, Some(6)).await, (MOVED, 3));
+    assert_eq!(query(&mut wire, 0).await, Some(3));
+    assert_eq!(pull(&mut wire, 3, None).await, (0, 8));
+    commit(&mut wire, 5).await;
+
+    // Its offsets are now those of the new history.
+    let broker = broker.restart().await;
+    assert_eq!(pull(&mut member(&broker).await, 7, Some(6)).await, (0, 8));
+    assert_eq!(offsets(&broker).await[0], 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offset_of_a_deleted_topic_is_not_believed_from_a_consumer_that_was_elsewhere() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    done(&broker, delete_topic("T")).await;
+    broker.create_topic("T", QUEUES).await;
+    send(&broker, 5).await;
+    let broker = broker.restart().await;
+    assert_eq!(pull(&mut member(&broker).await, 3, None).await, (MOVED, 0));
+
+    // Nor after another member has read a part of the new topic.
+    let mut other = member(&broker).await;
+    other
+        .pull(&Pull {
+            max_count: 2,
+            ..Pull::new("T", 0, 0)
+        })
+        .await;
+    commit(&mut other, 1).await;
+    assert_eq!(
+        pull(&mut member(&broker).await, 3, Some(3)).await,
+        (MOVED, 1)
+    );
+    assert_eq!(offsets(&broker).await[0], 1);
+}
