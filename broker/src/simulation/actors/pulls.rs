@@ -3,7 +3,9 @@
 //! a consumer gave up, for example after a failed request.
 //!
 //! A `Flaky` consumer fails some messages at random, and a `Reliable` one fails none. Meanwhile a simulated operator
-//! deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`.
+//! deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`, and moves `PULL_GROUP` back.
+
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{ConsumerData, FullTopic, HeartbeatData, SubscriptionData};
@@ -12,6 +14,7 @@ use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetMaxOffsetRequest, GetTopicConfigRequest, PullMessageRequest,
     PullMessageResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest,
 };
+use minimq_protocol::internal::SEEK_FIELD;
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name};
@@ -31,6 +34,17 @@ pub(in crate::simulation) struct QueueReader<'t> {
     pub(in crate::simulation) group: &'static str,
     pub(in crate::simulation) topic: &'t str,
     pub(in crate::simulation) queue_id: i32,
+}
+
+/// The offsets that a running consumer of `PULL_GROUP` has in memory, by topic and queue id.
+pub(super) type RunningOffsets = BTreeMap<(String, i32), i64>;
+
+/// Where a consumer takes its first offset from.
+#[derive(Clone, Copy)]
+enum Resume {
+    AtStoredOffset,
+    /// It has kept running, and comes on a new connection with the offset that it had.
+    FromMemory,
 }
 
 pub(in crate::simulation) struct Pulled {
@@ -150,7 +164,12 @@ impl Client {
 
     /// Pulls from the group's offset on, and commits. A flaky consumer stops after one batch, a reliable one at the end
     /// of the queue.
-    async fn consume(mut self, reader: QueueReader<'_>, style: ConsumeStyle) -> Option<()> {
+    async fn consume(
+        mut self,
+        reader: QueueReader<'_>,
+        style: ConsumeStyle,
+        resume: Resume,
+    ) -> Option<()> {
         let QueueReader {
             group,
             topic,
@@ -165,7 +184,16 @@ impl Client {
             None
         };
         let started_ms = now_ms();
-        let mut offset = self.start_offset(reader).await?;
+        let queue = (topic.to_owned(), queue_id);
+        let mut offset = match resume {
+            Resume::AtStoredOffset => self.start_offset(reader).await?,
+            Resume::FromMemory => {
+                let offset = *self.model.get().actor_state.running_offsets.get(&queue)?;
+                // A consumer's periodic commit shows the broker that this is no tool.
+                self.oneway(reader.commit_request(offset))?;
+                offset
+            }
+        };
         loop {
             let pulled = self.pull_at(reader, offset, style).await?;
             // The simulated operator sometimes commits `BEYOND_THE_END`, an offset that no queue reaches, and this
@@ -180,6 +208,10 @@ impl Client {
                 self.process_delivery(reader, record, style).await?;
             }
             offset = pulled.next_offset;
+            if group == PULL_GROUP {
+                let running = &mut self.model.get().actor_state.running_offsets;
+                running.insert(queue.clone(), offset);
+            }
             self.log_event(format!(
                 "{group} commits {offset} in queue {queue_id} of {topic}"
             ));
@@ -250,22 +282,47 @@ pub(super) async fn pull(mut client: Client) -> Option<()> {
     let group = client
         .rng
         .choice([PULL_GROUP, PULL_GROUP, FILTERED_GROUP, RECREATED_GROUP])?;
+    pull_from_any_queue(client, group, Resume::AtStoredOffset).await
+}
+
+/// As `pull`, for a consumer that has outlived whatever has happened to its broker and its topic.
+pub(super) async fn pull_on(mut client: Client) -> Option<()> {
+    let client = client.with_dedicated_connection().await?;
+    pull_from_any_queue(client, PULL_GROUP, Resume::FromMemory).await
+}
+
+async fn pull_from_any_queue(
+    mut client: Client,
+    group: &'static str,
+    resume: Resume,
+) -> Option<()> {
     let retry_topic = name::retry_topic(group);
     let topic = client
         .rng
         .choice([DEDUP_TOPIC, RECREATED_TOPIC, &retry_topic])?;
     let queues = client.read_queue_count(topic).await?;
     let queue_id = client.rng.choice(0..queues)?;
-    client
-        .consume(
-            QueueReader {
-                group,
-                topic,
-                queue_id,
-            },
-            ConsumeStyle::Flaky,
-        )
-        .await
+    let reader = QueueReader {
+        group,
+        topic,
+        queue_id,
+    };
+    client.consume(reader, ConsumeStyle::Flaky, resume).await
+}
+
+/// Moves `PULL_GROUP` a little back in one queue, as an operator.
+pub(super) async fn seek_back(mut client: Client) -> Option<()> {
+    let reader = QueueReader {
+        group: PULL_GROUP,
+        topic: DEDUP_TOPIC,
+        queue_id: 0,
+    };
+    let queue = (reader.topic.to_owned(), reader.queue_id);
+    let offset = *client.model.get().actor_state.running_offsets.get(&queue)?;
+    let target = (offset - client.rng.i64(1..4)).max(0);
+    client.log_event(format!("{PULL_GROUP} is moved back to {target}"));
+    let seek = reader.commit_request(target).with_ext(SEEK_FIELD, "true");
+    client.call(seek).await.ok().map(drop)
 }
 
 /// Drains all queues of a topic concurrently, and then the group's retry topic.
@@ -285,6 +342,7 @@ pub(super) async fn drain(
                     queue_id,
                 },
                 ConsumeStyle::Reliable,
+                Resume::AtStoredOffset,
             )
         }))
         .await;
