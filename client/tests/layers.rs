@@ -36,6 +36,7 @@ const ORDER: &[&str] = &[
     "pulling/owner",
     "pulling/assignment",
     "pulling/balance",
+    "pulling/group_pause",
     "pulling/polls",
     "pulling",
     "receiving/unsettled",

@@ -27,6 +27,7 @@ mod layers;
 mod new_topics;
 mod nothing_skipped;
 mod options;
+mod paused;
 mod polling;
 mod producer_settings;
 mod receiving;

@@ -12,8 +12,9 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::applications::reading;
+use crate::support::fake::Fake;
 use crate::support::scene::{LONG, SHORT, Scene};
-use crate::support::{WAIT, let_pass};
+use crate::support::{Seen, WAIT, let_pass, time_until};
 
 const REASON: &str = "no database";
 
@@ -270,4 +271,27 @@ async fn only_an_ordered_failure_is_a_stall_and_another_member_can_end_it() {
     })
     .await;
     assert_eq!(stall_reason(unordered.status()), None);
+}
+
+#[tokio::test]
+async fn the_wait_for_a_free_handler_is_no_stall() {
+    let (fake, done) = (Fake::start("broker-a").await, Seen::default());
+    let finished = done.clone();
+    let builder = reading(&fake.client().await, "G", "T").subscribe("U", "*");
+    let consumer = builder.concurrency(1).run(move |job| {
+        let finished = finished.clone();
+        async move {
+            tokio::time::sleep(Duration::from_secs(45)).await;
+            finished.add(&job);
+        }
+    });
+    let consumer = consumer.await.unwrap();
+    fake.deliver("T", &["first"]).await;
+    fake.deliver("U", &["second"]).await;
+    time_until(|| {
+        assert_eq!(stall_reason(consumer.status()), None);
+        done.len() == 2
+    })
+    .await;
+    assert_eq!(done.len(), 2);
 }

@@ -21,7 +21,7 @@ use super::group_checks::{watch_absent_sets, watch_subscriptions};
 use super::handler::{Handler, HandlerFn};
 use super::inspection::running_info;
 use super::membership::Membership;
-use super::pulling::{AssignedQueue, Assignment, keep_balanced};
+use super::pulling::{AssignedQueue, Assignment, follow_group_pause, keep_balanced};
 use super::receiving::{Inbox, handle_each, report_stalls};
 use super::settings::Settings;
 use crate::Delivery;
@@ -121,6 +121,7 @@ impl ConsumerSpec {
                 .await;
                 assignment.replace_all(manual_queues);
                 membership.spawn(keep_balanced(assignment.clone()));
+                membership.spawn(follow_group_pause(assignment.clone()));
                 assignment.start().await;
             }
             Mode::Receiving(inbox) => {

@@ -250,6 +250,19 @@ pub async fn timing_out<T>(
     tokio::join!(call, passing).0
 }
 
+/// Moves the clock in small steps until `is_done` holds, and returns how far. Fakes answer within a few steps, so the
+/// result does not depend on the machine's speed. Gives up after two minutes. The test needs a runtime with one thread.
+pub async fn time_until(mut is_done: impl FnMut() -> bool) -> Duration {
+    tokio::time::pause();
+    let started = tokio::time::Instant::now();
+    while !is_done() && started.elapsed() < Duration::from_secs(120) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let time = started.elapsed();
+    tokio::time::resume();
+    time
+}
+
 /// Counts deliveries by body.
 #[derive(Clone, Default)]
 pub struct Seen(Arc<Mutex<BTreeMap<String, usize>>>);

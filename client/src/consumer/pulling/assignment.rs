@@ -270,6 +270,10 @@ impl Assignment {
         &self.runner.fetch_state.arrived
     }
 
+    pub(super) fn slots(&self) -> Vec<Arc<QueueSlot>> {
+        self.table.lock().slots.values().cloned().collect()
+    }
+
     /// Takes messages from the next queue that has some.
     pub(super) fn take(&self, max: usize) -> Option<Batch> {
         let table = &mut *self.table.lock();

@@ -2,6 +2,7 @@
 //! back to the broker, which redelivers them later (`ConsumeMessageConcurrentlyService` of RocketMQ 4.9.8).
 
 use std::future::poll_fn;
+use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -22,7 +23,7 @@ use crate::hooks::HandlerEnd;
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Messages are taken from the queue's buffer for up to this many handler calls at a time.
-const CALLS_PER_TAKE: usize = 32;
+const MAX_CALLS_PER_TAKE: usize = 32;
 /// If a handler blocks its thread for longer than this, each call gets its own task, so that all threads are used.
 /// After `SPAWN_PERIOD`, a call is run inline and measured again.
 const MAX_INLINE_TIME: Duration = Duration::from_micros(100);
@@ -38,25 +39,19 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
     let batch_size = queue.membership.settings.handler_batch;
     let mut spawn_until: Option<Instant> = None;
     let mut finished = FinishedMessages::default();
+    let mut calls_per_take = MAX_CALLS_PER_TAKE;
     loop {
-        let taken = queue.take(batch_size.saturating_mul(CALLS_PER_TAKE));
-        if taken.is_empty() {
-            queue.messages_arrived.notified().await;
-            continue;
-        }
-        let mut taken = taken.into_iter();
-        while taken.len() > 0 {
-            let permit = match handler.permits.clone().try_acquire_owned() {
-                Ok(permit) => permit,
-                Err(_) => {
-                    // Publish the progress so far before waiting for a free handler.
-                    finished.flush(&queue);
-                    handler.acquire_permit().await
-                }
-            };
-            if queue.draining.is_cancelled() {
+        queue.wait_for_messages().await;
+        // A taken message counts as being with the application, so none stays taken while no handler is free.
+        let first_permit = handler.acquire_permit().await;
+        let free_permits = iter::from_fn(|| handler.permits.clone().try_acquire_owned().ok());
+        let mut taken = queue.take(batch_size * calls_per_take).into_iter();
+        let mut calls = 0;
+        for permit in iter::once(first_permit).chain(free_permits) {
+            if taken.len() == 0 || !queue.may_deliver() {
                 break;
             }
+            calls += 1;
             let batch = taken.by_ref().take(batch_size).collect();
             let mut consuming = Box::pin(consume(queue.clone(), handler.clone(), batch, permit));
             let started = Instant::now();
@@ -76,6 +71,11 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
                 finished.flush(&task_queue);
             });
         }
+        if taken.len() > 0 {
+            queue.put_back(taken.collect());
+        }
+        // While handlers are scarce, take few messages, because most would have to be put back.
+        calls_per_take = (calls * 2).clamp(1, MAX_CALLS_PER_TAKE);
         finished.flush(&queue);
         tokio::task::yield_now().await;
     }

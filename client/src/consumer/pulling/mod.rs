@@ -7,7 +7,8 @@
 //! - Fetching: `fetch` is the loop, `request` sends one pull, and `filter_servers` chooses the server for a pull with a
 //!   WebAssembly filter. `continuity` detects that a broker has reused offsets after losing data.
 //! - Delivery: `concurrent` and `ordered` call the application's handler, and `polls` serves an application that polls.
-//!   `send_back` has failed messages retried, and `stall` reports a queue that does not advance.
+//!   `send_back` has failed messages retried, and `stall` reports a queue that does not advance. `group_pause` holds
+//!   messages back while the group is paused.
 //! - Offsets: `start` finds a queue's initial offset, and `commit` saves progress. `offset_store` keeps offsets at the
 //!   brokers or in a local file (`offset_file`).
 
@@ -18,6 +19,7 @@ mod concurrent;
 mod continuity;
 mod fetch;
 mod filter_servers;
+mod group_pause;
 mod lease;
 mod locks;
 mod offset_file;
@@ -34,6 +36,7 @@ mod start;
 
 pub(super) use assignment::Assignment;
 pub(super) use balance::keep_balanced;
+pub(super) use group_pause::follow_group_pause;
 pub(super) use offset_store::OFFSET_TIMEOUT;
 pub(super) use polls::{PollState, Poller};
 pub(super) use queue::AssignedQueue;

@@ -18,7 +18,6 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MIN_PERIOD;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
-use crate::process_queue::ProcessQueue;
 
 /// Consumes a queue until it starts to drain for a rebalance, seek or stop. A handler call in progress is not
 /// interrupted.
@@ -90,9 +89,7 @@ async fn wait_until_ready(
     queue: &AssignedQueue,
     handler: &Handler,
 ) -> Option<OwnedSemaphorePermit> {
-    while queue.with_buffer(ProcessQueue::waiting_count) == 0 {
-        queue.messages_arrived.notified().await;
-    }
+    queue.wait_for_messages().await;
     loop {
         let permit = handler.acquire_permit().await;
         // Proceed if this member holds the queue's lock at the broker (the lease), or needs none because the queue is

@@ -10,7 +10,7 @@
 //! starts the drain, `close` returns the requested offset, and the task creates a new `AssignedQueue` there.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use minimq_protocol::body::{MessageQueue, ProcessQueueInfo};
 use parking_lot::Mutex;
@@ -70,8 +70,9 @@ pub(in crate::consumer) struct AssignedQueue {
     state: Mutex<State>,
     /// Locked during a commit, so that an older offset never follows a newer one.
     pub(super) last_commit: tokio::sync::Mutex<LastCommit>,
+    is_group_paused: AtomicBool,
     /// Notified when there are messages to consume.
-    pub(super) messages_arrived: Notify,
+    messages_arrived: Notify,
     /// Notified when there may be room for a pull, or a drain may be complete.
     pub(super) room_freed: Notify,
     /// Cancelled to start the drain.
@@ -111,6 +112,7 @@ impl AssignedQueue {
             continuity,
             state: Mutex::new(state),
             last_commit: tokio::sync::Mutex::new(last_commit),
+            is_group_paused: AtomicBool::new(false),
             messages_arrived: Notify::new(),
             room_freed: Notify::new(),
             draining,
@@ -172,11 +174,32 @@ impl AssignedQueue {
         state.charge.resize(state.messages.bytes());
     }
 
+    pub(super) fn is_group_paused(&self) -> bool {
+        self.is_group_paused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_group_paused(&self, is_paused: bool) {
+        self.is_group_paused.store(is_paused, Ordering::Relaxed);
+        self.messages_arrived.notify_one();
+    }
+
+    /// Whether the application may get further messages.
+    pub(super) fn may_deliver(&self) -> bool {
+        !self.draining.is_cancelled() && !self.is_group_paused()
+    }
+
+    /// Waits until the buffer has messages to hand out, and the group is not paused.
+    pub(super) async fn wait_for_messages(&self) {
+        while self.with_buffer(ProcessQueue::waiting_count) == 0 || self.is_group_paused() {
+            self.messages_arrived.notified().await;
+        }
+    }
+
     /// Hands out up to `max` messages.
     pub(super) fn take(&self, max: usize) -> Vec<Delivery> {
         let mut state = self.state.lock();
         // Checked under the lock, so that the drain sees every message that was handed out.
-        if state.messages.waiting_count() == 0 || self.draining.is_cancelled() {
+        if state.messages.waiting_count() == 0 || !self.may_deliver() {
             return Vec::new();
         }
         state

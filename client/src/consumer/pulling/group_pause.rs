@@ -1,0 +1,99 @@
+//! Holds back the buffered messages of a group that an operator has paused. A broker refuses the pulls of such a group,
+//! but a queue with a full buffer does not pull. So the consumer asks each broker whose messages it holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_protocol::body::FullGroup;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::GetSubscriptionGroupConfigRequest;
+use minimq_protocol::{Command, json};
+use tokio::time::{Instant, sleep_until};
+
+use super::assignment::Assignment;
+use super::slot::QueueSlot;
+use crate::consumer::membership::Membership;
+use crate::core::body_of;
+use crate::error::{Error, Result};
+use crate::process_queue::ProcessQueue;
+use crate::route::any_address;
+
+/// Also the time limit of a question, so that a hung broker does not delay the next question to the others.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub(in crate::consumer) async fn follow_group_pause(assignment: Arc<Assignment>) {
+    let membership = assignment.membership();
+    // The addresses of brokers that lack the request, as those of RocketMQ 4 do.
+    let mut unable = BTreeSet::new();
+    let mut next_check = Instant::now() + CHECK_INTERVAL;
+    loop {
+        sleep_until(next_check).await;
+        next_check = Instant::now() + CHECK_INTERVAL;
+        let mut brokers = slots_with_messages(&assignment);
+        brokers.retain(|addr, _| !unable.contains(addr));
+        let answers = join_all(brokers.keys().map(|addr| is_paused_at(membership, addr))).await;
+        for ((addr, slots), answer) in brokers.into_iter().zip(answers) {
+            let is_paused = match answer {
+                Ok(is_paused) => is_paused,
+                Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                    unable.insert(addr.clone());
+                    false
+                }
+                // A group that was deleted during its pause is no longer paused.
+                Err(error) if error.code() == Some(response::SUBSCRIPTION_GROUP_NOT_EXIST) => false,
+                Err(_) => continue,
+            };
+            for slot in slots {
+                apply(&assignment, &slot, &addr, is_paused);
+            }
+        }
+    }
+}
+
+/// By the address of their broker: the queues that hold messages, or are known to be paused.
+fn slots_with_messages(assignment: &Assignment) -> BTreeMap<String, Vec<Arc<QueueSlot>>> {
+    let routes = &assignment.membership().core.routes;
+    let mut by_address = BTreeMap::<_, Vec<_>>::new();
+    for slot in assignment.slots() {
+        if let Some(queue) = slot.owned()
+            && (queue.with_buffer(ProcessQueue::len) > 0 || queue.is_group_paused())
+            && let Some(addrs) = routes.broker(&slot.queue.broker_name)
+            && let Some(addr) = any_address(&addrs)
+        {
+            by_address.entry(addr.to_owned()).or_default().push(slot);
+        }
+    }
+    by_address
+}
+
+async fn is_paused_at(membership: &Membership, addr: &str) -> Result<bool> {
+    let Membership { core, group, .. } = membership;
+    let header = GetSubscriptionGroupConfigRequest { group };
+    let request = Command::request_with(request::GET_SUBSCRIPTIONGROUP_CONFIG, &header);
+    let answer = core.call(addr, request, CHECK_INTERVAL).await?;
+    let settings: FullGroup = body_of(addr, &answer, json::decode)?;
+    Ok(!settings.base.consume_enable)
+}
+
+fn apply(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: bool) {
+    let Some(queue) = slot.owned() else { return };
+    if is_paused {
+        queue.set_group_paused(true);
+        let group = &assignment.membership().group;
+        // The same problem as that of a queue whose pull is refused.
+        slot.indicator.report_failure(&Error::Refused {
+            addr: addr.to_owned(),
+            code: response::NO_PERMISSION,
+            remark: format!(
+                "subscription group no permission, {group}: the group is paused until `mqadmin group resume {group}`"
+            ),
+        });
+    } else if queue.is_group_paused() {
+        queue.set_group_paused(false);
+        slot.indicator.report_healthy();
+        assignment.arrived().notify_waiters();
+    }
+}
