@@ -4,11 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_client::{Client, ErrorKind, Filter, Message, PushConsumer};
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_filtersrv::{FilterServer, FiltersrvConfig};
 use minimq_protocol::code::{request, response};
+use minimq_testkit::Keys;
 
 use crate::support::applications::{reading, writing};
 use crate::support::fake::{Fake, Reply};
-use crate::support::{Cluster, Seen, WAIT};
+use crate::support::scene::LONG;
+use crate::support::{Cluster, Seen, WAIT, time_until};
 
 /// Keeps messages whose body has an even length.
 const EVEN: &str = r#"(module
@@ -263,4 +268,51 @@ async fn listing_filter_servers_needs_no_topic_list_and_stops_at_a_refused_route
         fake.requests(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER)
             .is_empty()
     );
+}
+
+/// Once a consumer of `broker` is held up, adds a filter server to the route, and checks that it is used soon.
+async fn finds_a_new_filter_server(broker: Fake) {
+    broker.filters(false);
+    let client = broker
+        .client_of(broker.client_builder().route_refresh(LONG))
+        .await;
+    let consumer = consume(&client, "T", Filter::wasm(EVEN), &Seen::default()).await;
+    time_until(|| consumer.status().problems.len() == 4).await;
+    let new = Fake::start("filters").await;
+    broker.add_filter_server(&new);
+    let time = time_until(|| new.held() > 0).await;
+    assert!(time < Duration::from_secs(3), "{time:?}");
+}
+
+#[tokio::test]
+async fn a_filter_goes_on_soon_after_its_broker_has_a_filter_server() {
+    finds_a_new_filter_server(Fake::start("broker-a").await).await;
+}
+
+#[tokio::test]
+async fn a_filter_soon_leaves_a_filter_server_that_has_lost_its_broker() {
+    let (broker, old) = (Fake::start("broker-a").await, Fake::start("filters").await);
+    old.script(request::PULL_MESSAGE, |_| {
+        Reply::Refusal(
+            response::SYSTEM_ERROR,
+            "Pull Callback Exception, cannot connect",
+        )
+    });
+    broker.add_filter_server(&old);
+    finds_a_new_filter_server(broker).await;
+}
+
+#[tokio::test]
+async fn a_filter_server_tries_to_register_each_second_however_long_that_fails() {
+    let broker = Fake::start("broker-a").await;
+    broker.script(request::REGISTER_FILTER_SERVER, |_| {
+        Reply::Refusal(response::SYSTEM_ERROR, "stopping")
+    });
+    let keys = Keys::filter_server(&broker.addr.to_string()).set("listenPort", 0);
+    let config: Config<FiltersrvConfig> =
+        Config::load_with(&keys.sources(), FiltersrvConfig::finish, Clock::system()).unwrap();
+    let server = FilterServer::start(&config).unwrap();
+    let time = time_until(|| broker.requests(request::REGISTER_FILTER_SERVER).len() > 10).await;
+    assert!((9..12).contains(&time.as_secs()), "{time:?}");
+    server.stop(Duration::ZERO).await;
 }

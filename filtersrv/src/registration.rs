@@ -1,5 +1,5 @@
 //! Registers this filter server with its broker: at startup, periodically (every 10 s by default), and at once when the
-//! connection is lost. Failed attempts are retried with exponential backoff. The broker removes the filter server when
+//! connection is lost. Failed attempts are repeated each second. The broker removes the filter server when
 //! its connection ends, so closing the connection unregisters it.
 
 use std::sync::{Arc, OnceLock};
@@ -22,25 +22,9 @@ use crate::config::FiltersrvConfig;
 
 /// Time limit of a registration.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The backoff after a failed registration: (initial, maximum).
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-
-/// The pauses between attempts.
-#[derive(Debug)]
-struct BackOff(Duration);
-
-impl BackOff {
-    fn new() -> Self {
-        Self(BACKOFF_RANGE.0)
-    }
-
-    /// The pause after one more failure. Doubles each time, up to the longest.
-    fn next(&mut self) -> Duration {
-        let pause = self.0;
-        self.0 = (pause * 2).min(BACKOFF_RANGE.1);
-        pause
-    }
-}
+/// The pause after a failed registration. It does not grow, because groups with filters wait for this server as soon as
+/// their broker is back.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Name and id of the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,29 +100,29 @@ impl Registration {
 
     /// Keeps this server registered until `stop`, then unregisters it.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut back_off = BackOff::new();
         loop {
-            let earliest_retry = Instant::now() + BACKOFF_RANGE.0;
+            let earliest_retry = Instant::now() + RETRY_INTERVAL;
             let attempt = tokio::select! {
                 attempt = self.register() => attempt,
                 () = stop.cancelled() => break,
             };
-            *self.failure.lock() = attempt.as_ref().err().cloned();
+            let failure = attempt.as_ref().err().cloned();
+            let previous_failure = std::mem::replace(&mut *self.failure.lock(), failure);
             let (wait, connection) = match attempt {
                 Ok((connection, identity)) => {
-                    back_off = BackOff::new();
                     self.record_identity(identity, &connection).await;
                     (self.interval, Some(connection))
                 }
                 Err(reason) => {
-                    let pause = back_off.next();
-                    tracing::warn!(
-                        broker = self.broker_addr,
-                        reason,
-                        "registration failed, next attempt in {} s",
-                        pause.as_secs()
-                    );
-                    (pause, None)
+                    if previous_failure.as_ref() != Some(&reason) {
+                        tracing::warn!(
+                            broker = self.broker_addr,
+                            reason,
+                            "registration failed, next attempt in {} s",
+                            RETRY_INTERVAL.as_secs()
+                        );
+                    }
+                    (RETRY_INTERVAL, None)
                 }
             };
             tokio::select! {
@@ -244,16 +228,4 @@ async fn closed(connection: Option<&Connection>) {
 pub(crate) fn signer(config: &FiltersrvConfig) -> Option<Arc<dyn RequestSigner>> {
     let (access_key, secret_key) = (config.access_key.as_ref()?, config.secret_key.as_ref()?);
     Some(Arc::new(Credentials::new(access_key, secret_key)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pauses_double_up_to_half_a_minute() {
-        let mut back_off = BackOff::new();
-        let pauses: Vec<u64> = (0..7).map(|_| back_off.next().as_secs()).collect();
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30]);
-    }
 }

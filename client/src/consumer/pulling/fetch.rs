@@ -34,8 +34,6 @@ use crate::process_queue::ProcessQueue;
 const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 /// Pause while the broker cannot be reached.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
-/// Pause if there is no filter server to pull from.
-const NO_FILTER_SERVER_BACKOFF: Duration = Duration::from_secs(3);
 /// A pull is *early* if it reaches the broker before the heartbeat that registers the subscription. This is the pause
 /// after one.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
@@ -355,8 +353,9 @@ impl Fetcher {
             | Error::BrokerNotFound { .. }
             | Error::NoFilterServer { .. }
             | Error::NoQueue { .. }
+            // `SYSTEM_ERROR` is the answer of a filter server that has lost its broker.
             | Error::Refused {
-                code: response::TOPIC_NOT_EXIST | response::NO_PERMISSION,
+                code: response::TOPIC_NOT_EXIST | response::NO_PERMISSION | response::SYSTEM_ERROR,
                 ..
             } => {
                 core.refresh_route_after_error(&self.queue.queue.topic)
@@ -370,7 +369,6 @@ impl Fetcher {
 fn backoff_for(error: &Error) -> Duration {
     match error {
         Error::Unreadable { .. } => UNREADABLE_BACKOFF,
-        Error::NoFilterServer { .. } => NO_FILTER_SERVER_BACKOFF,
         // A short pause is enough: nothing was sent, and reconnects and route refreshes have their own rate limits.
         Error::BrokerNotFound { .. } => UNREACHABLE_BACKOFF,
         Error::Call(call) if call.never_sent() => UNREACHABLE_BACKOFF,
@@ -405,11 +403,7 @@ mod tests {
         // The broker has lost its list of clients.
         let beat = shared.heartbeat_interval + shared.request_timeout;
         assert!(beat <= most, "{beat:?}");
-        let waits = [
-            ERROR_BACKOFF,
-            NO_FILTER_SERVER_BACKOFF,
-            EARLY_PULL_BACKOFF * MAX_EARLY_PULLS,
-        ];
+        let waits = [ERROR_BACKOFF, EARLY_PULL_BACKOFF * MAX_EARLY_PULLS];
         assert!(waits.iter().all(|wait| *wait <= Duration::from_secs(3)));
     }
 }
