@@ -37,6 +37,9 @@ pub struct ConsumerFigures {
     pub consumed: u64,
     /// Deliveries on which a handler has failed.
     pub failed: u64,
+    /// Messages that this consumer has made dead letters, by rejecting them or by failing on their last attempt. Those that
+    /// a broker gives up on its own, for example because nobody has acknowledged them, are not counted.
+    pub dead_letters: u64,
     /// Calls of the handler that have ended.
     pub handler_calls: u64,
     /// The total duration of the handler calls.
@@ -128,6 +131,7 @@ pub(crate) struct ConsumerCounters {
     pub(crate) received: AtomicU64,
     pub(crate) consumed: AtomicU64,
     pub(crate) failed: AtomicU64,
+    pub(crate) dead_letters: AtomicU64,
     handler_calls: AtomicU64,
     total_handler_nanos: AtomicU64,
     longest_nanos: AtomicU64,
@@ -148,6 +152,7 @@ impl ConsumerCounters {
             lag,
             consumed: self.consumed.load(Relaxed),
             failed: self.failed.load(Relaxed),
+            dead_letters: self.dead_letters.load(Relaxed),
             handler_calls: self.handler_calls.load(Relaxed),
             handler_time: Duration::from_nanos(self.total_handler_nanos.load(Relaxed)),
             longest_handler: Duration::from_nanos(self.longest_nanos.load(Relaxed)),

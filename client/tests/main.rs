@@ -8,6 +8,7 @@ mod connecting;
 mod consumer_settings;
 mod consuming;
 mod daily;
+mod dead_letters;
 mod dedup;
 mod deliveries;
 mod ends;

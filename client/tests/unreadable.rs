@@ -50,12 +50,15 @@ async fn a_consumer_with_limited_retries_makes_it_a_dead_letter() {
         let builder = reading(&limited_client(&scene).await, "G", "T")
             .max_retries(0)
             .receiving(matches!(kind, Kind::PushReceiving));
-        let _consumer = match kind {
+        let consumer = match kind {
             Kind::Ordered => builder.run_ordered(writing(&seen)).await.unwrap(),
             _ => builder.run(writing(&seen)).await.unwrap(),
         };
         seen.gets(0..2).await;
         let dead = crate::daily::dead_letters(&scene.client, "G", 1).await;
         assert!(dead.contains_key(&"x".repeat(MAX_BODY + 1)), "{kind:?}");
+        let is_counted = async || consumer.figures().await.dead_letters == 1;
+        WAIT.until_async(&format!("{kind:?} counts it"), is_counted)
+            .await;
     }
 }

@@ -107,14 +107,14 @@ impl Handler {
             }
             Ok(None) => {
                 let timeout = settings.handler_timeout();
-                tracing::warn!(%queue, group, "the handler took longer than {timeout:?} and was stopped; the message is delivered again");
+                tracing::warn!(%queue, group, "the handler took longer than {timeout:?} and was stopped");
                 (
                     retry_all(format!("the handler took longer than {timeout:?}")),
                     HandlerEnd::TimedOut,
                 )
             }
             Err(panic) => {
-                tracing::error!(%queue, group, %panic, "the handler panicked; the message is delivered again");
+                tracing::error!(%queue, group, %panic, "the handler panicked");
                 (
                     retry_all(format!("the handler panicked: {panic}")),
                     HandlerEnd::Panicked,

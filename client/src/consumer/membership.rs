@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::{CheckClientRequestBody, SubscriptionData};
 use minimq_protocol::code::request;
+use minimq_protocol::header::error_text;
 use minimq_protocol::{Command, name};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
@@ -18,6 +20,7 @@ use super::liveness::LivenessMonitor;
 use super::settings::Settings;
 use super::stats::Stats;
 use super::status::{ConsumerPart, ConsumerStatus};
+use crate::Delivery;
 use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::filter::Subscription;
@@ -108,6 +111,19 @@ impl Membership {
         self.core
             .runtime
             .spawn(self.stopping.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Logs and counts a message that has become a dead letter.
+    pub(super) fn report_dead_letter(&self, delivery: &Delivery) {
+        tracing::warn!(
+            id = delivery.id(),
+            topic = delivery.topic(),
+            group = self.group,
+            error = delivery.error_to_report().as_deref().map(error_text),
+            "the message is now a dead letter"
+        );
+        let dead_letters = &self.stats.totals.dead_letters;
+        dead_letters.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn status(&self) -> ConsumerStatus {

@@ -13,13 +13,12 @@ thread_local! {
     pub(super) static CONVERTED: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Stores the error's text in `CONVERTED`. Returns a shortened form for the log.
-fn record_error(error: &dyn Display) -> String {
+/// Logs the error, and stores its text in `CONVERTED`.
+fn record_error(error: &dyn Display) {
     // The alternate form of `anyhow` has the causes too.
     let text = format!("{error:#}");
-    let line = error_text(&text);
+    tracing::warn!(error = %error_text(&text), "the handler failed");
     CONVERTED.set(Some(text));
-    line
 }
 
 /// Result of a message in a concurrent handler.
@@ -162,8 +161,7 @@ pub(super) struct FallibleOutcome<O, E>(pub(super) Result<O, E>);
 impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for Outcomes {
     fn from(FallibleOutcome(result): FallibleOutcome<O, E>) -> Self {
         result.map(O::into).unwrap_or_else(|error| {
-            let error = record_error(&error);
-            tracing::warn!(%error, "the handler failed; the message is delivered again");
+            record_error(&error);
             Self::All(Outcome::Retry)
         })
     }
@@ -186,8 +184,7 @@ impl<E: Display> From<Result<(), E>> for OrderedOutcome {
 impl<O: Into<Self>, E: Display> From<FallibleOutcome<O, E>> for OrderedOutcome {
     fn from(FallibleOutcome(result): FallibleOutcome<O, E>) -> Self {
         result.map(O::into).unwrap_or_else(|error| {
-            let error = record_error(&error);
-            tracing::warn!(%error, "the handler failed; the queue is paused");
+            record_error(&error);
             Self::Suspend
         })
     }

@@ -330,7 +330,7 @@ impl Fetcher {
         SendBack::of(&self.queue.membership)
             .dead_letter(&message)
             .await?;
-        tracing::error!(queue = %self.queue.queue, group, offset, %error, "a message cannot be read, and is now a dead letter");
+        tracing::error!(queue = %self.queue.queue, group, offset, %error, "a message cannot be read");
         // Advance the queue past the message.
         self.queue.put(Vec::new(), offset + 1);
         Ok(())

@@ -27,6 +27,7 @@ const DEFAULT_RETRIES: i32 = 16;
 const FIRST_RETRY_LEVEL: i32 = 3;
 
 pub(super) struct SendBack<'a> {
+    membership: &'a Membership,
     core: &'a Core,
     group: &'a str,
     max_retries: i32,
@@ -35,6 +36,7 @@ pub(super) struct SendBack<'a> {
 impl<'a> SendBack<'a> {
     pub(super) fn of(membership: &'a Membership) -> Self {
         Self {
+            membership,
             core: &membership.core,
             group: &membership.group,
             max_retries: membership.settings.max_retries.unwrap_or(DEFAULT_RETRIES),
@@ -44,22 +46,29 @@ impl<'a> SendBack<'a> {
     /// Asks the broker to redeliver a message after the delay of `level`. With level 0, the broker derives the delay
     /// from the number of failures. Level −1 makes the message a dead letter.
     pub(super) async fn retry_at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
-        match self.request_send_back(delivery, level).await {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
-                // A negative level becomes `None`, which means a dead letter. Otherwise the delay grows with the
-                // attempts.
-                let level = (level >= 0).then_some(FIRST_RETRY_LEVEL + delivery.attempts());
-                self.send_to_retry_topic(delivery, level).await
+        let Err(error) = self.request_send_back(delivery, level).await else {
+            // The broker's answer does not say what it has done, but this is its rule.
+            if level < 0 || delivery.record().reconsume_times() >= self.max_retries {
+                self.membership.report_dead_letter(delivery);
             }
+            return Ok(());
+        };
+        tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
+        if level < 0 || delivery.attempts() >= self.max_retries {
+            return self.send_dead_letter(delivery).await;
         }
+        let level = match level {
+            0 => FIRST_RETRY_LEVEL + delivery.attempts(),
+            chosen => chosen,
+        };
+        self.send_retry(delivery, (property::DELAY, level.to_string()))
+            .await
     }
 
     /// Makes a message a dead letter. The broker's record does not count retries made within this process. So if there
     /// were any, this sends a copy with the true count, and falls back to a send-back only if that fails.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
-        if delivery.local_retries > 0 && self.send_to_retry_topic(delivery, None).await.is_ok() {
+        if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
         }
         self.retry_at_level(delivery, -1).await
@@ -67,14 +76,11 @@ impl<'a> SendBack<'a> {
 
     /// Has a message delivered again after a time, or makes it a dead letter if it has had its last attempt.
     pub(super) async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
-        let limit = self.max_retries;
-        if delivery.attempts() >= limit {
+        if delivery.attempts() >= self.max_retries {
             return self.retry_at_level(delivery, -1).await;
         }
-        // A send-back supports only delay levels, so send a copy with a timer. The copy's attempt count already
-        // includes this failure, so raise the limit by one, or the broker would dead-letter it one attempt early.
-        let delay_property = (property::TIMER_DELAY_MS, ms_text(delay));
-        self.send_copy(delivery, limit.saturating_add(1), Some(delay_property))
+        // A send-back supports only delay levels, so send a copy with a timer.
+        self.send_retry(delivery, (property::TIMER_DELAY_MS, ms_text(delay)))
             .await
     }
 
@@ -104,16 +110,19 @@ impl<'a> SendBack<'a> {
         self.core.call(&addr, request, TIMEOUT).await.map(drop)
     }
 
-    /// Sends a copy to the retry topic. The broker makes it a dead letter if it has reached the limit, or in any case if `level` is
-    /// `None`.
-    async fn send_to_retry_topic(&self, delivery: &Delivery, level: Option<i32>) -> Result<()> {
-        let limit = match level {
-            Some(_) => self.max_retries,
-            // A limit that is already reached forces a dead letter.
-            None => delivery.attempts(),
-        };
-        let delay_property = level.map(|level| (property::DELAY, level.to_string()));
-        self.send_copy(delivery, limit, delay_property).await
+    /// Sends a copy that is delivered after the delay in this property.
+    async fn send_retry(&self, delivery: &Delivery, delay_property: (&str, String)) -> Result<()> {
+        // The copy's attempt count already includes this failure, so raise the limit by one, or the broker would
+        // dead-letter it one attempt early.
+        let limit = self.max_retries.saturating_add(1);
+        self.send_copy(delivery, limit, Some(delay_property)).await
+    }
+
+    /// Sends a copy with a limit that it has already reached, which makes it a dead letter.
+    async fn send_dead_letter(&self, delivery: &Delivery) -> Result<()> {
+        self.send_copy(delivery, delivery.attempts(), None).await?;
+        self.membership.report_dead_letter(delivery);
+        Ok(())
     }
 
     /// Sends a copy to the retry topic, at the first broker that accepts it. `limit` is the maximum number of retries.

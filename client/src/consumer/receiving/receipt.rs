@@ -13,12 +13,15 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, MessageQueue};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{AckMessageRequest, LAST_ERROR, ReceiptHandle, STALE, error_text};
+use minimq_protocol::header::{
+    AckMessageRequest, LAST_ERROR, PopMessageResponse, ReceiptHandle, STALE, error_text,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::unsettled::UnsettledMessages;
+use crate::Delivery;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MAX_INVISIBLE;
 use crate::effects::SideEffects;
@@ -124,6 +127,7 @@ impl Settler {
                     Command::request(request::BATCH_ACK_MESSAGE).with_body(body.to_wire());
                 self.send(&body.acks[0].topic, &body.broker_name, request)
                     .await
+                    .map(drop)
             }));
         }
         let results = join_all(requests).await;
@@ -136,13 +140,13 @@ impl Settler {
             .try_for_each(|result| effects.track(result))
     }
 
-    /// Changes when, or whether, the broker redelivers a message. `error` is the handler's failure text, for a dead
-    /// letter.
+    /// Changes when, or whether, the broker redelivers a message. A retry or a rejection needs the `delivery`, because it
+    /// may make a dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
         change: VisibilityChange,
-        error: Option<String>,
+        delivery: Option<&Delivery>,
     ) -> Result<()> {
         let Membership {
             group,
@@ -165,6 +169,7 @@ impl Settler {
             VisibilityChange::Retry | VisibilityChange::Reject => "-1".to_owned(),
             VisibilityChange::GiveBack => "0".to_owned(),
         };
+        let error = delivery.and_then(Delivery::error_to_report);
         self.update_unsettled(receipt, change, error.as_deref());
         let handle = ReceiptHandle {
             pop_time: receipt.pop_time,
@@ -198,13 +203,18 @@ impl Settler {
         if let Some(error) = error {
             request = request.with_ext(LAST_ERROR, &error_text(&error));
         }
-        if matches!(
+        let is_failure = matches!(
             change,
             VisibilityChange::Retry | VisibilityChange::RetryAfter(_) | VisibilityChange::Reject
-        ) {
+        );
+        if is_failure {
             stats.record_failure(&queue.topic, Duration::ZERO);
         }
-        self.send(&queue.topic, &queue.broker_name, request).await
+        let answer = self.send(&queue.topic, &queue.broker_name, request).await?;
+        if let Some(delivery) = delivery.filter(|_| is_failure && has_ended_message(&answer)) {
+            self.membership.report_dead_letter(delivery);
+        }
+        Ok(())
     }
 
     fn update_unsettled(&self, receipt: &Receipt, change: VisibilityChange, error: Option<&str>) {
@@ -222,7 +232,7 @@ impl Settler {
 
     /// Sends a request to the broker's master, retrying transient errors for up to `FAILOVER_TIMEOUT`. Fails with
     /// `StaleReceipt` if a receipt does not belong to its message's current delivery.
-    async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
+    async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<Command> {
         let core = &self.membership.core;
         let started = Instant::now();
         // Remembers whether an earlier attempt may have taken effect, so that the final error can say so.
@@ -239,7 +249,7 @@ impl Settler {
                         reason: answer.remark().to_owned(),
                     });
                 }
-                Ok(_) => return Ok(()),
+                Ok(answer) => return Ok(answer),
                 Err(Error::Refused {
                     code: response::NO_MESSAGE,
                     remark: reason,
@@ -259,6 +269,13 @@ impl Settler {
             }
         }
     }
+}
+
+/// Whether the answer to a `VisibilityChange` lacks the delivery time of a new receipt, because the message will not come again.
+fn has_ended_message(answer: &Command) -> bool {
+    answer
+        .header()
+        .is_ok_and(|header: PopMessageResponse<'_>| header.pop_time == 0)
 }
 
 /// Whether an error may clear up without intervention.

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
@@ -79,7 +80,7 @@ pub(super) enum SkippedMessage {
     TagMismatch(Receipt),
     /// The body cannot be decoded. The message is retried, since another member may be able to read it; if none can, it
     /// becomes a dead letter.
-    Unreadable(Receipt, String),
+    Unreadable(Receipt, Delivery),
     /// The consumer's memory budget has no room for the decompressed body.
     OverBudget(Receipt),
 }
@@ -275,18 +276,23 @@ impl MessageSource {
             } else if needs_room && budget.available() == 0 {
                 unpacked.skipped.push(SkippedMessage::OverBudget(receipt));
             } else {
+                let body = Delivery::decompressed_body(&core.settings, &record);
                 // The zeros are the queue's minimum and maximum offsets, which a POP answer does not have.
-                match Delivery::new(&core.settings, record, Some(queue), 0, 0) {
-                    Ok(delivery) => unpacked.messages.push(Taken::new(
+                let with_body =
+                    |body| Delivery::with_body(&core.settings, record, body, Some(queue), 0, 0);
+                match body {
+                    Ok(body) => unpacked.messages.push(Taken::new(
                         self.settler.clone(),
-                        delivery.for_recipient(&recipient),
+                        with_body(body).for_recipient(&recipient),
                         receipt,
                     )),
                     Err(error) => {
                         tracing::error!(%queue, %error, "a message cannot be read");
+                        let delivery = with_body(Bytes::new());
+                        delivery.explain(error);
                         unpacked
                             .skipped
-                            .push(SkippedMessage::Unreadable(receipt, error.to_string()));
+                            .push(SkippedMessage::Unreadable(receipt, delivery));
                     }
                 }
             }
@@ -301,9 +307,9 @@ impl MessageSource {
                 SkippedMessage::TagMismatch(receipt) => {
                     self.settler.acknowledge(vec![&receipt]).await
                 }
-                SkippedMessage::Unreadable(receipt, error) => {
+                SkippedMessage::Unreadable(receipt, delivery) => {
                     self.settler
-                        .change(&receipt, VisibilityChange::Retry, Some(error))
+                        .change(&receipt, VisibilityChange::Retry, Some(&delivery))
                         .await
                 }
                 SkippedMessage::OverBudget(receipt) => {

@@ -76,7 +76,7 @@ impl Taken {
 
     pub(super) async fn change(&self, change: VisibilityChange) -> Result<()> {
         self.settler
-            .change(&self.receipt, change, self.error_to_report())
+            .change(&self.receipt, change, Some(&self.delivery))
             .await
     }
 }
