@@ -104,6 +104,36 @@ async fn a_request_gets_its_reply_or_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_to_a_known_topic_gets_replies_through_brokers_without_that_topic() {
+    let mut cluster = Cluster::start().await;
+    cluster.topic("questions", 1).await;
+    cluster.start_second_broker().await;
+    let client = cluster.client().await;
+    WAIT.until_async("both brokers take replies", async || {
+        let route = client
+            .admin()
+            .topic_route("DefaultCluster_REPLY_TOPIC")
+            .await;
+        route.is_ok_and(|route| route.each_broker().count() == 2)
+    })
+    .await;
+    // Without retries, a reply cannot find another broker that knows the asking client.
+    let answering = client.producer("answers").retries(0).build().await.unwrap();
+    let consumer = reading(&client, "G", "questions").run(move |question: Delivery| {
+        let answering = answering.clone();
+        async move { _ = answering.reply(&question, "yes").await }
+    });
+    let _consumer = consumer.await.unwrap();
+    let other = cluster.client().await;
+    let asking = other.producer("questions").build().await.unwrap();
+    asking.warm_up(&["questions"]).await.unwrap();
+    for _ in 0..4 {
+        let question = Message::new("questions", "well?");
+        asking.request(question, WAIT.0).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
     #[derive(Default, Clone)]
     struct Log(Arc<Mutex<Vec<String>>>);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use minimq_protocol::compression::{CompressionType, DEFAULT_LEVEL, DEFAULT_THRESHOLD};
 use minimq_protocol::name;
 use tokio::sync::Semaphore;
@@ -298,6 +298,7 @@ impl ProducerBuilder {
             queue_selector: QueueSelector::new(self.avoid_slow_brokers),
             in_flight: Arc::new(Semaphore::new(self.settings.max_in_flight as usize)),
             topics: DashMap::new(),
+            request_topics: DashSet::new(),
             destinations: DashMap::new(),
             transaction_check_permits: Arc::new(Semaphore::new(MAX_TRANSACTION_CHECKS)),
             shutdown: Shutdown::default(),

@@ -70,7 +70,7 @@ pub(super) async fn request(
     }
 }
 
-/// On the first use of a topic, looks up the reply topics of its clusters, and sends their brokers a heartbeat so that
+/// Before the first request to a topic, looks up the reply topics of its clusters, and sends their brokers a heartbeat so that
 /// they can push replies to this client.
 async fn register_for_replies(
     shared: &ProducerState,
@@ -78,8 +78,7 @@ async fn register_for_replies(
     timeout: Duration,
 ) -> Result<()> {
     let core = &shared.core;
-    // A cached route means that the topic was used before.
-    if core.routes.get(topic).is_some() {
+    if shared.request_topics.contains(topic) {
         return Ok(());
     }
     let route = core
@@ -101,6 +100,7 @@ async fn register_for_replies(
     // A hung broker never answers its heartbeat. It may also cost the request and the reply a third of the timeout
     // each, before they fail over. So wait only a sixth here; the heartbeats continue in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
+    shared.request_topics.insert(topic.to_owned());
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -35,6 +35,8 @@ pub(crate) struct ProducerState {
     pub(super) in_flight: Arc<Semaphore>,
     /// Topics to which messages were sent. Their routes are refreshed regularly.
     pub(super) topics: DashMap<String, ()>,
+    /// Topics to which requests can be sent, because the brokers that may get their replies know this client.
+    pub(super) request_topics: DashSet<String>,
     /// By topic: its cached queues and broker connections, so that a send need not look them up.
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
     /// By broker address: the highest delay level (RocketMQ's predefined delivery delays) that the broker supports.
