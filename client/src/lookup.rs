@@ -214,6 +214,20 @@ impl Core {
             .ok_or_else(|| Error::broker_not_found(broker_name))
     }
 
+    /// As [`master`](Self::master), but fails at `deadline`. No timer is created if the address is known.
+    pub(crate) async fn master_by(
+        &self,
+        deadline: Instant,
+        topic: &str,
+        broker_name: &str,
+    ) -> Result<String> {
+        if let Some(addr) = self.routes.master(broker_name) {
+            return Ok(addr);
+        }
+        self.with_lookup_deadline(topic, deadline, self.master(topic, broker_name))
+            .await
+    }
+
     /// The address that stores the offsets of a queue: the master, or any broker with that name.
     pub(crate) async fn master_or_slave(&self, queue: &MessageQueue) -> Result<String> {
         let broker_name = &queue.broker_name;

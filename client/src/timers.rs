@@ -7,7 +7,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{RecallMessageRequest, RecallMessageResponse};
 use minimq_protocol::timer::{NoHandle, RecallHandle};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::core::{Core, header_of};
 use crate::effects::SideEffects;
@@ -80,7 +80,7 @@ impl Core {
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {
-                let addr = self.master(&topic, &broker_name).await?;
+                let addr = self.master_by(deadline, &topic, &broker_name).await?;
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let answer = self.call(&addr, request.clone(), remaining).await?;
                 let header: RecallMessageResponse<'_> = header_of(&addr, &answer)?;
@@ -95,7 +95,8 @@ impl Core {
                             || matches!(error, Error::Call(_) | Error::BrokerNotFound { .. })) =>
                 {
                     tokio::time::sleep(RETRY_BACKOFF).await;
-                    let _ = self.refresh_route(&topic, RETRY_BACKOFF * 5).await;
+                    let refresh = self.refresh_route(&topic, RETRY_BACKOFF * 5);
+                    let _ = timeout_at(deadline, refresh).await;
                 }
                 result => return result.map_err(|error| effects.wrap_error(error)),
             }

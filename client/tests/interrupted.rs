@@ -22,7 +22,7 @@ use crate::support::scene::{LONG, SHORT, Scene, queue};
 use crate::support::{Cluster, WAIT, ends};
 
 const TIMEOUT: Duration = Duration::from_millis(400);
-const SETS: [&str; 2] = ["broker-a", "broker-b"];
+pub(crate) const SETS: [&str; 2] = ["broker-a", "broker-b"];
 
 /// Two servers. Each is a name server and a master of the cluster `C`.
 struct Pair {
@@ -110,7 +110,7 @@ fn message() -> Message {
     Message::new("T", "body")
 }
 
-fn recall_handle() -> String {
+pub(crate) fn recall_handle() -> String {
     let handle = RecallHandle {
         topic: "T",
         broker_name: SETS[0],

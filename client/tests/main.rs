@@ -43,6 +43,7 @@ mod status;
 mod stopping;
 mod stuck;
 mod support;
+mod timeouts;
 mod timers;
 mod unpulled;
 mod unreadable;

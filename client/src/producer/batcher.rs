@@ -28,7 +28,7 @@ use minimq_protocol::name;
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use tokio::task::coop::unconstrained;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::batching::Batching;
 use super::fast_path::{FastSend, PROPERTIES};
@@ -120,9 +120,16 @@ impl<'p> BatchedSend<'p> {
             }
             Err(TryAcquireError::Closed) => Err(Error::Closed),
             Err(TryAcquireError::NoPermits) => Ok(State::Boxed(Box::pin(async move {
+                let deadline = batcher.batching.deadline(shared.settings.timeout);
                 batcher.wait_for_room(shared).await?;
                 let slot = batcher.put(shared, message)?;
-                poll_fn(|cx| slot.poll(cx)).await
+                // The batch gets the whole timeout, for the sake of its messages that have not waited.
+                let receipt = timeout_at(deadline, poll_fn(|cx| slot.poll(cx))).await;
+                receipt.map_err(|_| Error::Timeout {
+                    what: "the message had to wait for room in a batch, and got no answer"
+                        .to_owned(),
+                    after: shared.settings.timeout,
+                })?
             }))),
         }
     }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::error::{Error, Result};
+use crate::time_limits::FOREVER;
 
 /// The limits of a batch. [`Producer::send_batched`](super::Producer::send_batched) collects messages, and sends them
 /// as soon as one of these limits is reached.
@@ -29,6 +32,11 @@ impl Default for Batching {
 }
 
 impl Batching {
+    /// When a batched send that starts now must end. The time for which it may linger is not part of its `timeout`.
+    pub(super) fn deadline(&self, timeout: Duration) -> Instant {
+        Instant::now() + timeout + self.linger.min(FOREVER)
+    }
+
     /// Validates the limits. A batch is sent as one message, so it must fit in `max_message_size`.
     pub(super) fn check(&self, max_message_size: usize) -> Result<()> {
         if self.max_messages == 0 || self.max_bytes == 0 {

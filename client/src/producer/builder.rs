@@ -119,7 +119,8 @@ impl ProducerBuilder {
         }
     }
 
-    /// Time limit of a send with all its attempts: 3 s by default.
+    /// Time limit of a send with all its waits and attempts: 3 s by default. A batched send may take longer by
+    /// [`Batching::linger`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self

@@ -12,7 +12,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::dedup::{WINDOW_FIELD, home_set};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, perm};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::outgoing::Outgoing;
 use super::shared::ProducerState;
@@ -40,8 +40,13 @@ pub(super) fn may_have_stored(error: &Error) -> bool {
 }
 
 impl ProducerState {
-    /// Whether a topic has `dedup.window`. If no broker answers, returns the cached value, or `None` without one.
-    pub(super) async fn has_dedup_window(&self, topic: &str, deadline: Instant) -> Option<bool> {
+    /// Whether a topic has `dedup.window`. If no broker answers, returns the cached value, or `None` without one. Fails
+    /// if the lookup of another send lasts beyond `deadline`.
+    pub(super) async fn has_dedup_window(
+        &self,
+        topic: &str,
+        deadline: Instant,
+    ) -> Result<Option<bool>> {
         let started = Instant::now();
         let cached = self
             .dedup_topics
@@ -49,7 +54,11 @@ impl ProducerState {
             .entry(topic.to_owned())
             .or_default()
             .clone();
-        let mut cached = cached.lock().await;
+        let locked = timeout_at(deadline, cached.lock()).await;
+        let mut cached = locked.map_err(|_| Error::Timeout {
+            what: format!("no broker said whether topic {topic} deduplicates"),
+            after: deadline.saturating_duration_since(started),
+        })?;
         if cached.valid_until.is_none_or(|until| until < started) {
             // Leave at least half of the remaining time for the send itself.
             let wait = MAX_LOOKUP_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2);
@@ -62,7 +71,7 @@ impl ProducerState {
                 cached.valid_until = Some(Instant::now());
             }
         }
-        cached.has_window
+        Ok(cached.has_window)
     }
 
     /// Asks all brokers of the topic and takes the first answer, since the send's own broker may have just failed.
@@ -118,7 +127,7 @@ impl ProducerState {
             return Ok(None);
         };
         if !self.may_reach_several_sets(topic)
-            || Box::pin(self.has_dedup_window(topic, deadline)).await != Some(true)
+            || Box::pin(self.has_dedup_window(topic, deadline)).await? != Some(true)
         {
             return Ok(None);
         }

@@ -167,7 +167,7 @@ impl<'p> FastSend<'p> {
     ) -> Result<State<'p>> {
         let shared = self.shared;
         if !shared.may_take_fast_path(&message) {
-            return Ok(start_slow_path(shared, message));
+            return Ok(start_slow_path(shared, message, waited));
         }
         let now = Instant::now();
         // Take an in-flight permit. If none is free, wait for one and then come here again.
@@ -187,21 +187,18 @@ impl<'p> FastSend<'p> {
         };
         // Choose the next queue, round-robin.
         let Some(destinations) = shared.destinations(&message.topic) else {
-            drop(permit);
-            return Ok(start_slow_path(shared, message));
+            return Ok(start_slow_path(shared, message, Some((started, permit))));
         };
         message.check_content(shared.settings.max_message_size)?;
         let sequence = destinations.counter.fetch_add(1, Ordering::Relaxed);
         let index = sequence.checked_rem(destinations.queues.len()).unwrap_or(0);
         let Some(destination) = destinations.queues.get(index) else {
-            drop(permit);
-            return Ok(start_slow_path(shared, message));
+            return Ok(start_slow_path(shared, message, Some((started, permit))));
         };
         if destination.connection.is_closed() {
             // The slow path connects again and creates new destinations.
             shared.destinations.remove(&message.topic);
-            drop(permit);
-            return Ok(start_slow_path(shared, message));
+            return Ok(start_slow_path(shared, message, Some((started, permit))));
         }
         // Encode the request into the connection's buffer.
         let born_ms = now_ms();
@@ -243,11 +240,20 @@ impl<'p> FastSend<'p> {
     }
 }
 
-/// Starts the slow path.
-fn start_slow_path(shared: &ProducerState, message: Message) -> State<'_> {
+/// Starts the slow path. A send that already has its permit keeps it, and the time at which it began.
+fn start_slow_path<'p>(
+    shared: &'p ProducerState,
+    message: Message,
+    admitted: Option<(Instant, SemaphorePermit<'p>)>,
+) -> State<'p> {
     State::Slow(Box::pin(async move {
         let outgoing = Outgoing::single(shared, message)?;
-        shared.send(&outgoing, SendTarget::Any).await
+        let Some((started, _permit)) = admitted else {
+            return shared.send(&outgoing, SendTarget::Any).await;
+        };
+        shared
+            .send_with_permit(&outgoing, SendTarget::Any, started, shared.settings.timeout)
+            .await
     }))
 }
 

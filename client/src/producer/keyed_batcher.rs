@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dashmap::DashMap;
 use minimq_protocol::body::MessageQueue;
@@ -20,7 +21,7 @@ use super::open_batches::BatchReceipt;
 use super::outgoing::{Outgoing, SendTarget};
 use super::pending_queues::{PendingQueue, PendingQueues, SendWaiter};
 use super::receipt::SendReceipt;
-use super::send::acquire_within;
+use super::send::{MIN_REMAINING_TIME, acquire_within};
 use super::shared::ProducerState;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -38,19 +39,31 @@ impl PendingQueues {
     }
 }
 
+impl SendWaiter {
+    /// `None` if it is too late to wait for an answer.
+    fn time_left(&self, now: Instant) -> Option<Duration> {
+        let left = self.deadline.saturating_duration_since(now);
+        (left > MIN_REMAINING_TIME).then_some(left)
+    }
+}
+
 impl PendingQueue {
     fn has_full_batch(&self, batching: Batching) -> bool {
         self.waiting.len() >= batching.max_messages || self.bytes >= batching.max_bytes
     }
 
-    /// Removes the first message, and those after it that can be in a batch with it.
+    /// Removes the first message, and those after it that can be in a batch with it. Messages whose time is over are
+    /// kept apart, so that they fail alone.
     fn take_batch(&mut self, batching: Batching) -> (Vec<Message>, Vec<SendWaiter>) {
         let (mut messages, mut waiters, mut bytes) = (Vec::<Message>::new(), Vec::new(), 0);
-        while let Some((message, waiter)) = self.waiting.pop_front_if(|(next, _)| {
+        let now = Instant::now();
+        let is_late = |waiter: &SendWaiter| waiter.time_left(now).is_none();
+        while let Some((message, waiter)) = self.waiting.pop_front_if(|(next, next_waiter)| {
             messages.first().is_none_or(|first| {
                 first.may_be_batched()
                     && next.may_be_batched()
                     && first.waits_for_store() == next.waits_for_store()
+                    && is_late(&waiters[0]) == is_late(next_waiter)
                     && messages.len() < batching.max_messages
                     && bytes + estimated_size(next) <= batching.max_bytes
             })
@@ -74,6 +87,7 @@ pub(super) async fn send(
         &shared.pending_queues,
         shared.core.add_namespace(&message.topic),
     );
+    let deadline = pending_queues.batching.deadline(shared.settings.timeout);
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
     message.check(shared.settings.max_message_size)?;
@@ -114,6 +128,7 @@ pub(super) async fn send(
             SendWaiter {
                 key: key.to_owned(),
                 enqueued_at: Instant::now(),
+                deadline,
                 result_sender,
                 _permit: permit,
             },
@@ -200,8 +215,22 @@ async fn send_batch(
         1 => Outgoing::single(shared, messages.remove(0)),
         _ => Outgoing::batch(shared, messages),
     };
-    let sent = async { shared.send(&outgoing?, SendTarget::Queue(queue)).await }.await;
-    let sent = sent.map(|receipt| BatchReceipt::new(receipt, waiters.len()));
+    let timeout = shared.settings.timeout;
+    let sending = async {
+        // The first message is the oldest.
+        let time_left = waiters[0]
+            .time_left(Instant::now())
+            .ok_or_else(|| Error::Timeout {
+                what: format!("the earlier batches for {queue} were not answered"),
+                after: timeout,
+            })?;
+        shared
+            .send_within(&outgoing?, SendTarget::Queue(queue), time_left.min(timeout))
+            .await
+    };
+    let sent = sending
+        .await
+        .map(|receipt| BatchReceipt::new(receipt, waiters.len()));
     if let Err(error) = &sent {
         fail_pending_with_keys(
             shared,

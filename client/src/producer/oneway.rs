@@ -31,7 +31,7 @@ impl ProducerState {
             let queue = self.choose_queue(&route, &outgoing.topic, &target, last_broker)?;
             let addr = self
                 .core
-                .master(&outgoing.topic, &queue.broker_name)
+                .master_by(deadline, &outgoing.topic, &queue.broker_name)
                 .await?;
             let can_fail_over = dedup_queue.is_none()
                 && retries_left > 0

@@ -39,6 +39,7 @@ pub(super) struct SendWaiter {
     /// The key by which the destination queue was chosen.
     pub(super) key: String,
     pub(super) enqueued_at: Instant,
+    pub(super) deadline: Instant,
     pub(super) result_sender: oneshot::Sender<Result<SendReceipt>>,
     /// The message's share of `PendingQueues::capacity`, released on drop.
     pub(super) _permit: OwnedSemaphorePermit,

@@ -48,9 +48,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(150);
 /// Between attempts, a route is fetched again if it is older than this.
 const MAX_ROUTE_AGE: Duration = Duration::from_millis(100);
 
-/// A send that had to wait for its permit is only started if more than this time is left, because calls may time out
+/// A send that had to wait for its turn is only started if more than this time is left, because calls may time out
 /// 2 ms early.
-const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
+pub(super) const MIN_REMAINING_TIME: Duration = Duration::from_millis(5);
 
 impl Outgoing {
     /// Checks and encodes a message.
@@ -331,7 +331,7 @@ impl ProducerState {
             // risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
             let has_window = self.has_dedup_window(topic, attempts.deadline).await;
-            attempts.pinned_to_queue = has_window.unwrap_or(pin_if_unknown);
+            attempts.pinned_to_queue = has_window.ok().flatten().unwrap_or(pin_if_unknown);
         }
     }
 
@@ -401,9 +401,8 @@ impl ProducerState {
         {
             Some(addr) if !is_hung => addr.clone(),
             _ => {
-                let master = self.core.master(&outgoing.topic, &queue.broker_name);
                 self.core
-                    .with_lookup_deadline(&outgoing.topic, attempts.deadline, master)
+                    .master_by(attempts.deadline, &outgoing.topic, &queue.broker_name)
                     .await?
             }
         };
