@@ -306,6 +306,10 @@ impl TlsError {
 type Chain = Vec<rustls::pki_types::CertificateDer<'static>>;
 
 #[cfg(feature = "tls")]
+#[allow(
+    deprecated,
+    reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
+)]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
