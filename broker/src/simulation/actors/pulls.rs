@@ -18,6 +18,7 @@ use minimq_protocol::internal::SEEK_FIELD;
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name};
+use minimq_remoting::CloseReason;
 
 use crate::simulation::client::Client;
 use crate::simulation::model::{
@@ -288,7 +289,10 @@ pub(super) async fn pull(mut client: Client) -> Option<()> {
 /// As `pull`, for a consumer that has outlived whatever has happened to its broker and its topic.
 pub(super) async fn pull_on(mut client: Client) -> Option<()> {
     let client = client.with_dedicated_connection().await?;
-    pull_from_any_queue(client, PULL_GROUP, Resume::FromMemory).await
+    let connection = client.connection.clone();
+    let pulled = pull_from_any_queue(client, PULL_GROUP, Resume::FromMemory).await;
+    connection.close(CloseReason::Requested("the consumer is done"));
+    pulled
 }
 
 async fn pull_from_any_queue(
