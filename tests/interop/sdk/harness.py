@@ -11,6 +11,12 @@ a `call`, and the name of a `client`. The response is a line with that number an
     answer                   handle, success: lets that listener or checker return
     close
     classic-send, -read      namesrv, topic: the 4.9.8 client, in the Java driver only
+
+The drivers `go` and `rust` have only these calls, which the Java driver has too:
+
+    join                     start a consumer that accepts every message: kind, namesrv, endpoint, group, topics, commit_ms
+    got                      returns the bodies that it has got so far
+    leave                    stop it in an orderly way
 """
 
 import itertools
@@ -34,6 +40,7 @@ HERE = Path(__file__).parent
 REPOSITORY = HERE.parents[2]
 BIN = Path(os.environ["BIN"])
 INSTALLED = Path(os.environ["INSTALLED"])
+EXAMPLES = Path(os.environ.get("EXAMPLES", BIN / "examples"))
 PYTHON: list[str | Path] = [INSTALLED / "python/bin/python", "-u", HERE / "python/local.py"]
 LIMIT = 180
 numbers = itertools.count()
@@ -43,7 +50,7 @@ class CallFailed(Exception):
     """An error of an SDK or of mqadmin."""
 
 
-def until(what: str, condition: Callable[[], T | None], tolerate: bool = False) -> T:
+def until(what: str, condition: Callable[[], T | None], tolerate: bool = False, pause: float = 0.25) -> T:
     """Waits for a true value. With `tolerate`, a failed call counts as none."""
     end = time.monotonic() + LIMIT
     last = ""
@@ -55,7 +62,7 @@ def until(what: str, condition: Callable[[], T | None], tolerate: bool = False) 
             if not tolerate:
                 raise
             last = f"; the last error: {error}"
-        time.sleep(0.25)
+        time.sleep(pause)
     raise TimeoutError(f"not within {LIMIT} s: {what}{last}")
 
 
@@ -138,14 +145,16 @@ def settings(*keys: str) -> list[str]:
 
 
 class Ours(Cluster):
-    """One name server and one broker, or three of each with an elected master; and a proxy."""
+    """One name server and one broker for each set, or three name servers and one set of three with an elected master; and a proxy."""
 
-    def __init__(self, processes: Processes, name: str, *broker_keys: str, elected: bool = False) -> None:
+    def __init__(self, processes: Processes, name: str, *broker_keys: str, elected: bool = False, sets: str = "a") -> None:
         first = processes.free_ports()
         members = range(3 if elected else 1)
         super().__init__(";".join(f"127.0.0.1:{first + n}" for n in members), f"127.0.0.1:{first + 19}")
         self.processes, self.name = processes, name
         self.brokers: dict[str, subprocess.Popen[str]] = {}
+        self.stores: dict[str, Path] = {}
+        self.keys: dict[str, list[str]] = {}
         for n in members:
             folder = processes.folder / f"{name}-namesrv{n}"
             keys = [f"listenPort={first + n}", f"kvConfigPath={folder}/kvConfig.json", f"configStorePath={folder}/namesrv.properties"]
@@ -153,14 +162,21 @@ class Ours(Cluster):
                 keys += ["enableControllerInNamesrv=true", f"controllerStorePath={folder}/controller", f"controllerDLegerSelfId=n{n}"]
                 keys += ["controllerDLegerPeers=" + ";".join(f"n{peer}-127.0.0.1:{first + peer}" for peer in members)]
             processes.serve(folder.name, BIN / "mqnamesrv", *settings(*keys))
-        for n in members:
+        for n, letter in enumerate("aaa" if elected else sets):
             folder, port = processes.folder / f"{name}-broker{n}", first + 5 + 5 * n
-            keys = [f"listenPort={port}", "brokerIP1=127.0.0.1", "brokerName=broker-a", f"storePathRootDir={folder}", *broker_keys]
+            keys = [f"listenPort={port}", "brokerIP1=127.0.0.1", f"brokerName=broker-{letter}", f"storePathRootDir={folder}", *broker_keys]
             keys += ["diskSpaceWarningLevelRatio=100", "diskSpaceCleanForciblyRatio=100", "mappedFileSizeCommitLog=67108864"]
             if elected:
                 keys += ["enableControllerMode=true", "brokerRole=SYNC_MASTER", "minInSyncReplicas=2", f"brokerId={n}"]
-            self.brokers[f"127.0.0.1:{port}"] = processes.serve(folder.name, BIN / "mqbroker", "-n", self.namesrv, *settings(*keys))
+            address = f"127.0.0.1:{port}"
+            self.stores[address], self.keys[address] = folder, keys
+            self.start_broker(address)
         self.start_proxy()
+
+    def start_broker(self, address: str) -> None:
+        # A log of its own, because that of an earlier start already says that the broker is ready.
+        name = self.stores[address].name + (f"-again{next(numbers)}" if address in self.brokers else "")
+        self.brokers[address] = self.processes.serve(name, BIN / "mqbroker", "-n", self.namesrv, *settings(*self.keys[address]))
 
     def start_proxy(self) -> None:
         keys = settings(f"grpcServerPort={self.endpoint.split(':')[1]}", "grpcEnableNamespaces=true")
@@ -196,6 +212,8 @@ class Driver:
             "java": ["java", *jvm, "-cp", f"{java}/classes:{java}/lib/*", "minimq.sdk.Driver"],
             "python": [*PYTHON, HERE / "python/driver.py"],
             "node": ["node", INSTALLED / "node/driver.mjs"],
+            "go": [HERE.parent / "go/target/member"],
+            "rust": [EXAMPLES / "member"],
         }
         self.sdk = sdk
         self.process = processes.start(f"driver-{sdk}", *commands[sdk], pipes=True)

@@ -68,6 +68,11 @@ public final class Driver {
             }
             case "answer" -> Driver.<CompletableFuture<Boolean>>kept(r.getString("handle")).complete(r.getBoolean("success"));
             case "close" -> Driver.<Closeable>kept(name).close();
+            case "join" -> objects.put(name, new Member(r));
+            case "got" -> {
+                return List.copyOf(Driver.<Member>kept(name).got);
+            }
+            case "leave" -> Driver.<Member>kept(name).leave();
             case "classic-send" -> {
                 return Classic.send(r);
             }
