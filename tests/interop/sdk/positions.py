@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import signal
-import sys
 import tempfile
 import time
 import traceback
@@ -19,7 +18,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 from harness import CallFailed, Driver, Ours, Processes, numbers, until
@@ -76,6 +75,8 @@ class Cell:
         # How often each body must come, and how often it may come beyond that.
         self.wanted, self.spare = Counter[str](), Counter[str]()
         self.failure: str | None = None
+        # Without the waits for the other cells of its column.
+        self.seconds = 0.0
 
     def topic(self, name: str) -> str:
         return f"{self.group}_{name}"
@@ -186,6 +187,7 @@ class Cell:
     def attempt(self, step: Callable[["Cell"], object]) -> None:
         if self.failure:
             return
+        start = time.monotonic()
         try:
             step(self)
         except Exception as error:
@@ -193,6 +195,10 @@ class Cell:
             # The member's driver may have ended.
             with suppress(Exception):
                 self.failure += self.differences()
+        self.seconds += time.monotonic() - start
+
+    def result(self) -> str:
+        return "FAILED" if self.failure else f"ok {self.seconds:3.0f} s"
 
 
 @dataclass
@@ -400,20 +406,19 @@ def plan(processes: Processes, rows: list[str], columns: list[str]) -> dict[str,
     return table
 
 
-def run(start: float, name: str, column: Column) -> None:
+def run(name: str, column: Column) -> None:
     try:
         COLUMNS[name][0](column)
     except (CallFailed, TimeoutError, AssertionError) as error:
         for cell in column.cells:
             cell.failure = cell.failure or repr(error)
     column.each(Cell.finish)
-    failures = "".join(f"FAILED {cell.row} {name}: {cell.failure}\n" for cell in column.cells if cell.failure)
-    print(f"{failures}{name} has ended at {time.monotonic() - start:.0f} s\n", end="", flush=True)
+    print("".join(f"FAILED {cell.row} {name}: {cell.failure}\n" for cell in column.cells if cell.failure), end="", flush=True)
 
 
 def show(rows: list[str], table: dict[str, Column]) -> None:
     lines = [["", *table]]
-    lines += [[row, *("FAILED" if column.cells[n].failure else "ok" for column in table.values())] for n, row in enumerate(rows)]
+    lines += [[row, *(column.cells[n].result() for column in table.values())] for n, row in enumerate(rows)]
     for line in lines:
         print("".join(f"{word:15}" for word in line).rstrip())
 
@@ -430,10 +435,9 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Other scripts may run at the same time.
     processes = Processes(Path(tempfile.mkdtemp(prefix="positions-")), first_port=25000)
-    start = time.monotonic()
     try:
         table = plan(processes, rows, columns)
-        list(ThreadPoolExecutor(len(table)).map(partial(run, start), table, table.values()))
+        list(ThreadPoolExecutor(len(table)).map(run, table, table.values()))
         show(rows, table)
         results = [cell.failure is None for column in table.values() for cell in column.cells]
     except (Exception, KeyboardInterrupt):
@@ -444,8 +448,7 @@ def main() -> int:
         shutil.rmtree(processes.folder)
     else:
         print(f"the logs of servers and clients are in {processes.folder}")
-    print(f"{results.count(True)} passed, {results.count(False)} failed")
-    sys.stdout.flush()
+    print(f"{results.count(True)} passed, {results.count(False)} failed", flush=True)
     return 0 if all(results) else 1
 
 
