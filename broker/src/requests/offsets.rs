@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest,
@@ -11,7 +10,8 @@ use minimq_protocol::header::{
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
     UpdateConsumerOffsetRequest,
 };
-use minimq_protocol::internal::{SEEK_FIELD, STARTED_MS_AGO_FIELD};
+use minimq_protocol::internal::{BY_CONSUMER_FIELD, SEEK_FIELD, STARTED_MS_AGO_FIELD};
+use minimq_protocol::{Command, Language};
 use minimq_remoting::{CloseReason, Connection};
 use minimq_store::{QueueOffset, StoreError};
 
@@ -29,15 +29,22 @@ pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Resu
         let target = [(header.queue_id, header.commit_offset)].into();
         seek(cx.broker, (header.consumer_group, header.topic), &target)?
     } else {
-        let kind = match request.is_oneway() {
-            true => CommitKind::Unconfirmed,
-            false => CommitKind::Confirmed,
-        };
         let positions = &cx.broker.positions;
-        positions.commit(&header, &mut cx.session.reads, kind)?
+        positions.commit(&header, &mut cx.session.reads, commit_kind(request))?
     };
     PendingResponse::after(change, success(request)).send(cx.broker, request.id(), cx.answers);
     Ok(())
+}
+
+fn commit_kind(request: &Command) -> CommitKind {
+    // RocketMQ's Go client never awaits the answer, but does not flag its commits as one-way.
+    if request.is_oneway() || request.language == Language::Go {
+        CommitKind::Unconfirmed
+    } else if request.ext.contains(BY_CONSUMER_FIELD) {
+        CommitKind::ConfirmedByConsumer
+    } else {
+        CommitKind::Confirmed
+    }
 }
 
 /// Refuses an offset query by closing its connection, so that the consumer retries. RocketMQ's consumer would treat any
@@ -77,8 +84,12 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
         let since_ms = broker.clock.now_ms().saturating_sub(age_ms);
         broker.positions.start_as_announced(queue, since_ms)?;
     } else if header.set_zero_if_not_found != Some(false)
-        && let Some(offset) = broker.positions.default_offset(queue)
+        && let Some(default) = broker.positions.default_offset(queue)
     {
+        // A pull of another queue may have stored the group's start meanwhile. The default then takes this queue for an
+        // added one.
+        let stored = (broker.positions).committed(queue.group, queue.topic, queue.queue_id);
+        let offset = stored.filter(|offset| *offset >= 0).unwrap_or(default);
         return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset }));
     }
     Err(Refusal::new(

@@ -2,6 +2,7 @@
 
 use minimq_protocol::body::ResetOffsetBody;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::BY_CONSUMER_FIELD;
 use minimq_protocol::{Command, Language};
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
@@ -127,6 +128,32 @@ async fn the_first_pull_stores_the_start_of_all_queues_and_later_ones_start_at_t
     broker.create_topic("T", QUEUES + 1).await;
     let broker = broker.restart().await;
     assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_beside_the_first_pull_never_leads_to_old_messages() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = broker.connect().await;
+    for group in (0..100).map(|n| format!("G{n}")) {
+        let query = |queue_id| {
+            Command::request(request::QUERY_CONSUMER_OFFSET)
+                .with_ext("consumerGroup", &group)
+                .with_ext("topic", "T")
+                .with_ext("queueId", &i32::to_string(&queue_id))
+        };
+        wire.call(&query(0)).await;
+        wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+        let first_pull = Pull {
+            group: &group,
+            ..Pull::new("T", 0, 3)
+        };
+        let asked = wire.write(&query(1)).await;
+        wire.write(&first_pull.command()).await;
+        let answer = wire.answer(asked).await;
+        if answer.code != response::QUERY_NOT_FOUND {
+            assert_eq!(number(&answer, "offset"), 3, "{group}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -275,6 +302,21 @@ async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_
     let broker = broker.restart().await;
     assert_eq!(pull(&mut member(&broker).await, 7, Some(6)).await, (0, 8));
     assert_eq!(offsets(&broker).await[0], 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken_for_an_operator() {
+    let original = with_old_topic(Harness::start(&[]).await).await;
+    let broker = backup(&original).await;
+    send(&broker, 5).await;
+    let by_tool = || about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "6");
+    let mut by_go = by_tool();
+    by_go.language = Language::Go;
+    let by_our_client = by_tool().with_ext(BY_CONSUMER_FIELD, "true");
+    for (commit, stored) in [(by_go, 3), (by_our_client, 3), (by_tool(), 6)] {
+        ok(&broker.connect().await.call(&commit).await);
+        assert_eq!(offsets(&broker).await[0], stored);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,7 +31,7 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        if kind == CommitKind::Confirmed {
+        if kind != CommitKind::Unconfirmed {
             // A broker that cannot store the commit must say so, whatever it thinks of the offset.
             drop(self.log.writer()?);
         }

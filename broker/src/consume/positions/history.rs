@@ -54,6 +54,9 @@ pub(crate) struct PullOffset {
 pub(crate) enum CommitKind {
     /// One-way, or as part of a pull. Only consumers commit like that.
     Unconfirmed,
+    /// A consumer awaits the answer, and says that it is one.
+    ConfirmedByConsumer,
+    /// A consumer or a tool awaits the answer.
     Confirmed,
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
+use minimq_protocol::internal::BY_CONSUMER_FIELD;
 
 use super::offset_file::OffsetFile;
 use crate::consumer::membership::Membership;
@@ -75,7 +76,8 @@ impl OffsetStore {
         match self {
             Self::Broker { core, group } => {
                 let addr = core.master_or_slave(queue).await?;
-                let request = commit_offset_request(group, queue, offset);
+                let request =
+                    commit_offset_request(group, queue, offset).with_ext(BY_CONSUMER_FIELD, "true");
                 match kind {
                     CommitKind::Confirmed => tokio::select! {
                         biased;
