@@ -138,7 +138,7 @@ fn a_replay_ends_although_its_letters_fail_again() {
     assert!(shown.contains("again: 300, left: 0"), "{shown}");
     let after = dead_letters(&lab, "AgainCG", 300);
     assert_eq!(keys(&before), keys(&after));
-    assert_eq!([&before[0]["attempts"], &after[0]["attempts"]], [1, 2]);
+    assert_eq!([&before[0]["attempts"], &after[0]["attempts"]], [1, 1]);
     assert!(
         after
             .iter()

@@ -127,11 +127,9 @@ fn a_failed_message_is_followed_through_retries_and_dead_letters() {
         .unwrap();
     let consume = |group: &str, tags: &str, first: Outcome| {
         let consumer = client.push_consumer(group).subscribe("T", tags);
-        let handler = move |message: Delivery| async move {
-            match message.record().reconsume_times() {
-                0 => first,
-                _ => Outcome::Done,
-            }
+        let first = std::sync::Mutex::new(Some(first));
+        let handler = move |_: Delivery| {
+            std::future::ready(first.lock().unwrap().take().unwrap_or(Outcome::Done))
         };
         runtime
             .block_on(consumer.start_from(StartFrom::Beginning).run(handler))

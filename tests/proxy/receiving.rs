@@ -491,7 +491,7 @@ async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
         let again = sdk.receive(&later, 1).await.remove(0);
         assert_eq!(
             (&again.topic, &system(&again).message_id, attempt(&again)),
-            (&got.topic, &system(&got).message_id, 2)
+            (&got.topic, &system(&got).message_id, 1)
         );
         is_ok(&sdk.ack(group, &again).await);
         assert!(has_lag(0));

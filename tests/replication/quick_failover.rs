@@ -123,7 +123,8 @@ fn a_restarted_master_forwards_sends_in_order_and_serves_pulls_before_a_heartbea
         };
         wire.call(&Command::request_with(request::PULL_MESSAGE, &header))
     };
-    assert_code(&pull("G"), response::SUCCESS);
+    // A slave withholds messages until its queues and tables have caught up.
+    WAIT.until("a message", || pull("G").code == response::SUCCESS);
     assert_ne!(pull("Unknown").code, response::SUCCESS);
 }
 

@@ -81,7 +81,8 @@ pub(crate) fn move_queue_offset(
         queue_id: None,
         offset: None,
     };
-    notify_members(&members, &notice, &ResetOffsetBody { offset_table });
+    let offsets = ResetOffsetBody { offset_table };
+    notify_members(&members, &notice, &offsets, request.language);
     let from = header.from;
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");

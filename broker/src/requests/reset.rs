@@ -99,10 +99,16 @@ pub(super) fn notify_members(
     members: &[Member],
     header: &ResetOffsetRequest<'_>,
     offsets: &ResetOffsetBody,
+    tool_language: Language,
 ) {
     for member in members {
+        // A tool claims to be C++ if its operator says that the members are (`--cplus`).
+        let language = match tool_language {
+            Language::Cpp => tool_language,
+            _ => member.language,
+        };
         let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
-            .with_body(encode_for(member.language, offsets))
+            .with_body(encode_for(language, offsets))
             .with_serialize(member.connection.peer_serialize());
         if let Err(error) = member.connection.oneway(notice) {
             tracing::warn!(client = %member.client_id, %error, "the reset did not reach a consumer");
@@ -239,7 +245,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     let body = ResetOffsetBody {
         offset_table: table,
     };
-    notify_members(&members, &header, &body);
+    notify_members(&members, &header, &body, command.language);
     tracing::info!(
         group,
         topic = topic_name,

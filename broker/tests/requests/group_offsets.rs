@@ -149,9 +149,10 @@ async fn a_query_beside_the_first_pull_never_leads_to_old_messages() {
         };
         let asked = wire.write(&query(1)).await;
         wire.write(&first_pull.command()).await;
-        let answer = wire.answer(asked).await;
+        let answers = [wire.next().await.unwrap(), wire.next().await.unwrap()];
+        let answer = answers.iter().find(|one| one.opaque == asked).unwrap();
         if answer.code != response::QUERY_NOT_FOUND {
-            assert_eq!(number(&answer, "offset"), 3, "{group}");
+            assert_eq!(number(answer, "offset"), 3, "{group}");
         }
     }
 }

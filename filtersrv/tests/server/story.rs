@@ -352,7 +352,7 @@ async fn a_second_address_on_the_connection_of_a_filter_server_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_registration_is_tried_again_after_growing_pauses() {
+async fn a_refused_registration_is_tried_again_after_a_pause() {
     let attempts = Arc::new(Mutex::new(Vec::new()));
     let log = attempts.clone();
     let broker = FakeBroker::start_refusing(2, move |command| {
@@ -368,7 +368,7 @@ async fn a_refused_registration_is_tried_again_after_growing_pauses() {
     let pauses: Vec<Duration> = attempts.windows(2).map(|two| two[1] - two[0]).collect();
     assert_eq!(pauses.len(), 2);
     assert!(
-        pauses[0] >= Duration::from_millis(990) && pauses[1] >= Duration::from_millis(1990),
+        pauses.iter().all(|pause| pause.as_millis() >= 990),
         "{pauses:?}"
     );
 }

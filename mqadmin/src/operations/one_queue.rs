@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 
 use minimq_client::{Delivery, MessageQueue};
+use minimq_protocol::body::MessageModel;
 use minimq_protocol::code::response;
 
 use crate::connection::context::Context;
@@ -54,13 +55,18 @@ impl<'p> Position<'p> {
         let found = brokers.find(|(name, addr)| name == broker || addr == broker);
         let (name, addr) = found.ok_or_else(unknown)?;
         let queue = MessageQueue::new(topic, name, queue_id);
+        let members = match cx.admin.consumer_connections(group, Some(&addr)).await {
+            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
+            Ok(online) if online.message_model == Some(MessageModel::Broadcasting) => {
+                return Err(Failure::Refused(format!(
+                    "group {group} broadcasts, so the broker keeps no offsets for it: `mqadmin group seek` moves all its members"
+                )));
+            }
+            other => other?.connection_set,
+        };
         let stats = cx.admin.consume_stats_at(&addr, group, Some(topic)).await?;
         let stored = stats.offset_table.get(&queue).ok_or_else(unknown)?;
         let min = cx.admin.min_offset(&queue).await?;
-        let members = match cx.admin.consumer_connections(group, Some(&addr)).await {
-            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
-            other => other?.connection_set,
-        };
         // For a POP group, the broker knows the position: the oldest unacknowledged message.
         let received = cx.admin.received_queues_at(&addr, group).await?;
         if let Some(progress) = received.iter().find(|progress| progress.queue == queue) {

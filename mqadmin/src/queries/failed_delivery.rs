@@ -1,10 +1,10 @@
 //! Finds out whether a consumer group has failed to consume a message. The group's offset does not tell, because it
 //! advances past a failed message too.
 //!
-//! But each failure leaves a copy of the message, with the same id and a higher retry count. The copy waits in the
+//! But each failure leaves a copy of the message, with the same id. The copy waits in the
 //! delay or timer topic, and then moves to the group's retry topic. After the last attempt, it goes to the group's
-//! dead-letter topic instead. This file searches those four topics by the id, and the copy with the highest count
-//! decides the outcome.
+//! dead-letter topic instead. This file searches those four topics by the id, and the newest copy decides the outcome. The
+//! retry counts cannot, because a replayed dead letter starts again at 0.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
@@ -32,10 +32,10 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // Returns the highest retry count among the message's later copies in `topic`. A copy's property `RETRY_TOPIC`
+    // Returns when the newest of the message's later copies was stored in `topic`. A copy's property `RETRY_TOPIC`
     // holds its original topic, and `REAL_TOPIC` the topic that it goes to after a delay. All groups share the delay
     // and timer topics, so there `destination` selects the copies bound for this group's retry topic.
-    let max_retries_in = async |topic: &str, destination: Option<&str>| {
+    let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx
             .admin
@@ -43,7 +43,7 @@ pub(crate) async fn failure_outcome(
             .await
             .unwrap_or_default();
         let later_copies = copies.iter().filter(|copy| {
-            copy.record().reconsume_times() > record.reconsume_times()
+            storing_order(copy) > storing_order(message)
                 && copy.property(property::RETRY_TOPIC)
                     == Some(
                         message
@@ -52,25 +52,25 @@ pub(crate) async fn failure_outcome(
                     )
                 && destination.is_none_or(|real| copy.property(property::REAL_TOPIC) == Some(real))
         });
-        later_copies
-            .map(|copy| copy.record().reconsume_times())
-            .max()
+        later_copies.map(storing_order).max()
     };
     let retry_topic = name::retry_topic(&track.group);
-    let dead_letter_retries = max_retries_in(&name::dlq_topic(&track.group), None).await;
+    let dead_letter = newest_in(&name::dlq_topic(&track.group), None).await;
     for (topic, destination) in [
         (&*retry_topic, None),
         (name::SCHEDULE_TOPIC, Some(&*retry_topic)),
         (name::TIMER_TOPIC, Some(&*retry_topic)),
     ] {
-        // The message counts as retried if it has a retry copy and no dead letter with a higher count. Equal counts
-        // mean that an operator has replayed the dead letter.
-        if max_retries_in(topic, destination)
-            .await
-            .is_some_and(|retries| Some(retries) >= dead_letter_retries)
-        {
+        // A retry that is newer than a dead letter is its replay.
+        if newest_in(topic, destination).await > dead_letter {
             return Some(FailureOutcome::Retried);
         }
     }
-    dead_letter_retries.map(|_| FailureOutcome::DeadLetter)
+    dead_letter.map(|_| FailureOutcome::DeadLetter)
+}
+
+/// Sorts copies by the time at which they were stored. Within one millisecond, the log offset decides.
+fn storing_order(copy: &Delivery) -> (i64, i64) {
+    let record = copy.record();
+    (record.store_timestamp(), record.physical_offset())
 }

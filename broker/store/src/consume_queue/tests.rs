@@ -411,14 +411,18 @@ fn add_topics(queues: &ConsumeQueues, count: usize) {
 
 #[test]
 fn recovery_neither_rewrites_intact_queues_nor_creates_files_for_new_ones() {
-    let disk = SimulatedDisk::new();
-    fill(&recovered_on(&disk), 0..15);
-    // Any change of the disk fails from here on.
-    disk.fail_power_before(0);
-    let queues = recovered_on(&disk);
-    add_topics(&queues, 1);
-    queues.truncate(1500).unwrap();
-    assert!(queues.get("t", 0).unwrap().has_unflushed(i64::MAX));
+    let recover_with_operations = |allowed| {
+        let disk = SimulatedDisk::new();
+        fill(&recovered_on(&disk), 0..15);
+        disk.fail_power_before(allowed);
+        let queues = recovered_on(&disk);
+        add_topics(&queues, 1);
+        queues.truncate(1500)
+    };
+    // The only operation is one sync, for what the crashed run may have erased.
+    recover_with_operations(1).unwrap();
+    let error = recover_with_operations(0).unwrap_err().to_string();
+    assert!(error.contains("flush all files"), "{error}");
 }
 
 #[test]
