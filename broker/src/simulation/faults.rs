@@ -147,9 +147,13 @@ fn cut_power(set: &mut SimulatedSet) {
         set.pick_redundant_victim()
     };
     if let Some(host) = victim {
-        set.log_event(format!("{host} loses power"));
-        set.hosts[host].cut_power(&mut set.rng.fork());
+        cut_power_of(set, host);
     }
+}
+
+pub(super) fn cut_power_of(set: &mut SimulatedSet, host: usize) {
+    set.log_event(format!("{host} loses power"));
+    set.hosts[host].cut_power(&mut set.rng.fork());
 }
 
 pub(super) fn replace_member(set: &mut SimulatedSet) {
@@ -159,7 +163,7 @@ pub(super) fn replace_member(set: &mut SimulatedSet) {
     }
 }
 
-fn partition_network(set: &mut SimulatedSet) {
+pub(super) fn partition_network(set: &mut SimulatedSet) {
     let Some(host) = set.pick_victim() else {
         return;
     };

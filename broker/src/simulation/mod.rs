@@ -16,6 +16,7 @@
 //! | `rollback` | a separate test with disks that are restored from snapshots |
 //! | `outdated_slaves` | scripted tests of slaves that are behind their master |
 //! | `sickness` | a separate test with slow or hung disks and one-way links |
+//! | `overlap` | a separate test in which faults overlap, and two members have to go on |
 //! | `cluster` | a separate test of two broker sets with shared metadata |
 //! | `lone_store` | a separate test of corruption in a store without replicas |
 //!
@@ -39,6 +40,7 @@ mod low_watermarks;
 mod model;
 mod network;
 mod outdated_slaves;
+mod overlap;
 mod rollback;
 mod scenario;
 mod set;
@@ -160,6 +162,11 @@ fn whole_sets_keep_what_is_confirmed_when_a_disk_is_rolled_back() {
 #[test]
 fn whole_sets_lose_nothing_when_their_machines_are_sick() {
     run_seeds(sickness::run);
+}
+
+#[test]
+fn whole_sets_lose_nothing_and_go_on_with_two_members_when_faults_overlap() {
+    run_seeds(overlap::run);
 }
 
 #[test]

@@ -17,8 +17,9 @@ use super::now_ms;
 use super::set::SimulatedSet;
 use super::world::World;
 
-const FAULTS: [Fault; 5] = [
+pub(super) const FAULTS: [Fault; 6] = [
     slow_down_one_disk,
+    slow_down_one_disk_on_and_off,
     slow_down_all_disks,
     hang_one_disk,
     block_ports,
@@ -27,19 +28,49 @@ const FAULTS: [Fault; 5] = [
 /// The default of `syncFlushTimeout`.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Which syncs of a sick disk are slow.
+#[derive(Clone, Copy, Debug, Default)]
+enum Pattern {
+    #[default]
+    All,
+    /// All but one in so many.
+    AllButEvery(u32),
+    /// Those that start at least so many ms after the end of the last slow one.
+    AfterPause(i64),
+}
+
 /// Simulates the fsync latency of one host's commit log. The simulated disk completes instantly, so the flush is held
 /// back until the delay has passed.
 #[derive(Default)]
 pub(super) struct SyncLatency {
     delay: Duration,
+    pattern: Pattern,
     /// The simulation time at which the disk becomes fast again.
     until_ms: i64,
     running: Option<RunningSync>,
+    finished_count: u32,
+    last_slow_end_ms: i64,
 }
 
 impl SyncLatency {
     fn slow_down(&mut self, delay: Duration, for_ms: i64) {
-        (self.delay, self.until_ms) = (delay, now_ms() + for_ms);
+        self.slow_down_some(Pattern::All, delay, for_ms);
+    }
+
+    fn slow_down_some(&mut self, pattern: Pattern, delay: Duration, for_ms: i64) {
+        (self.pattern, self.delay, self.until_ms) = (pattern, delay, now_ms() + for_ms);
+    }
+
+    fn current_delay(&self) -> Duration {
+        let is_affected = match self.pattern {
+            Pattern::All => true,
+            Pattern::AllButEvery(count) => !self.finished_count.is_multiple_of(count),
+            Pattern::AfterPause(ms) => now_ms() >= self.last_slow_end_ms + ms,
+        };
+        match self.is_slow() && is_affected {
+            true => self.delay,
+            false => Duration::ZERO,
+        }
     }
 
     pub(super) fn heal(&mut self) {
@@ -62,14 +93,14 @@ impl SyncLatency {
         if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
             self.running = Some(monitor.start(now, 0));
         }
-        let delay = if self.is_slow() {
-            self.delay
-        } else {
-            Duration::ZERO
-        };
+        let delay = self.current_delay();
         if let Some(sync) = self.running.take_if(|sync| now - sync.start >= delay) {
             let time = now - sync.start;
             monitor.finish(sync, time);
+            self.finished_count += 1;
+            if !delay.is_zero() {
+                self.last_slow_end_ms = now_ms();
+            }
         }
         // A simulated store has no background thread to enforce the flush timeout.
         if monitor.stall(now) >= FLUSH_TIMEOUT {
@@ -94,6 +125,27 @@ fn slow_down_one_disk(set: &mut SimulatedSet) {
     ));
     let delay = Duration::from_millis(delay_ms);
     set.hosts[host].syncs.slow_down(delay, for_ms);
+}
+
+fn slow_down_one_disk_on_and_off(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
+    let (pattern, delay_ms) = match set.rng.bool() {
+        true => (
+            Pattern::AllButEvery(set.rng.u32(2..20)),
+            set.rng.u64(50..600),
+        ),
+        false => (
+            Pattern::AfterPause(set.rng.i64(200..4_000)),
+            set.rng.u64(500..4_000),
+        ),
+    };
+    set.log_event(format!(
+        "the syncs of {host} take {delay_ms} ms: {pattern:?}"
+    ));
+    let (delay, for_ms) = (Duration::from_millis(delay_ms), set.rng.i64(5_000..40_000));
+    set.hosts[host].syncs.slow_down_some(pattern, delay, for_ms);
 }
 
 fn slow_down_all_disks(set: &mut SimulatedSet) {

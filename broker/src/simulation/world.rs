@@ -157,7 +157,7 @@ impl World {
         });
     }
 
-    fn start_some_work(&mut self, set: usize, actors: &[Actor]) {
+    pub(super) fn start_some_work(&mut self, set: usize, actors: &[Actor]) {
         if !self.sets[set].model.get().is_set_up {
             return self.start_at_master(set, actors::SET_UP);
         }

@@ -11,7 +11,7 @@ use super::super::scenario::Scenario;
 use super::super::set::SimulatedSet;
 use super::super::world::{BUSY_TICK, QUIET_TICK, World};
 use super::super::{actors, faults, log_event, now_ms, run};
-use super::block_ports_of;
+use super::{Pattern, block_ports_of};
 
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 const FOREVER_MS: i64 = 1_000_000;
@@ -39,6 +39,11 @@ impl Episode {
     /// Makes each fsync of `host` take `delay` for the next `for_ms`. `Duration::MAX` makes the disk hang.
     fn slow_down_disk(&mut self, host: usize, delay: Duration, for_ms: i64) {
         self.broker_set().hosts[host].syncs.slow_down(delay, for_ms);
+    }
+
+    fn slow_down_some_syncs(&mut self, host: usize, pattern: Pattern, delay: Duration) {
+        let syncs = &mut self.broker_set().hosts[host].syncs;
+        syncs.slow_down_some(pattern, delay, FOREVER_MS);
     }
 
     /// Sends messages for `ms`. Returns the longest interval in which no message became durable, in ms.
@@ -165,6 +170,59 @@ fn nothing_changes_for_one_sync_of_2_s_or_when_all_disks_are_slow_or_hang() {
         (0..3).for_each(|host| episode.slow_down_disk(host, Duration::MAX, 6_000));
         episode.send_for(10_000);
         assert_eq!(episode.version(), version);
+        episode.finish();
+    });
+}
+
+/// Slow syncs with a few quick ones, short stalls, and hangs.
+const PATTERNS: [(Pattern, Duration); 3] = [
+    (Pattern::AllButEvery(10), Duration::from_millis(200)),
+    (Pattern::AfterPause(1_000), Duration::from_millis(800)),
+    (Pattern::AfterPause(4_000), Duration::from_secs(4)),
+];
+
+fn sicken_on_and_off(world: World, (pattern, delay): (Pattern, Duration)) {
+    let mut episode = Episode::new(world);
+    episode.slow_down_some_syncs(1, pattern, delay);
+    episode.send_for(25_000);
+    episode.assert_roles(0, [0, 2]);
+    let version = episode.version();
+    assert!(episode.send_for(40_000) < 500);
+    assert_eq!(episode.version(), version);
+    assert!(episode.detected_fault(1).is_some());
+    episode.finish();
+}
+
+#[test]
+fn a_disk_that_is_sick_on_and_off_leaves_the_set_within_25_s_and_stays_out() {
+    run(0, |world| sicken_on_and_off(world, PATTERNS[0]));
+    run(0, |world| sicken_on_and_off(world, PATTERNS[1]));
+    run(0, |world| sicken_on_and_off(world, PATTERNS[2]));
+}
+
+#[test]
+fn nothing_changes_when_all_disks_stall_again_and_again() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        let version = episode.version();
+        let (pattern, delay) = PATTERNS[1];
+        (0..3).for_each(|host| episode.slow_down_some_syncs(host, pattern, delay));
+        episode.send_for(40_000);
+        assert_eq!(episode.version(), version);
+        episode.finish();
+    });
+}
+
+#[test]
+fn a_restarted_slave_rejoins_under_load_when_all_disks_are_equally_slow() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        (0..3).for_each(|host| episode.slow_down_disk(host, 5 * SLOW_SYNC, FOREVER_MS));
+        episode.broker_set().hosts[1].kill();
+        episode.send_for(4_000);
+        episode.broker_set().hosts[1].start();
+        episode.send_for(10_000);
+        episode.assert_roles(0, [0, 1, 2]);
         episode.finish();
     });
 }

@@ -1,0 +1,87 @@
+//! Faults that overlap, on three members with the settings of nodes. They strike whatever the state of the set, up to a
+//! power cut of all three. No disk loses what it has synced, so any two members have all acknowledged messages.
+//!
+//! Two rules are checked. The audit and the model check that no acknowledged message is lost. And after each round of
+//! faults one member stays down, and sends have to resume with the other two, without an operator.
+
+use super::faults::{self, Fault};
+use super::scenario::Scenario;
+use super::set::SimulatedSet;
+use super::world::{BUSY_TICK, QUIET_TICK, World};
+use super::{actors, log_event, sickness};
+
+const ROUNDS: u32 = 3;
+const MAX_TICKS_PER_ROUND: u32 = 200;
+const FAULTS: [Fault; 7] = [
+    faults::kill,
+    faults::partition_network,
+    faults::hand_over,
+    cut_power_of_one,
+    cut_power_of_all,
+    kill_elected,
+    kill_elected,
+];
+
+pub(super) fn run(mut world: World) {
+    let scenario = Scenario::three_nodes(&mut world.rng);
+    log_event(format_args!("{scenario:?}"));
+    world.add_set(scenario);
+    world.finish_set_up(0);
+    let actors = actors::choose(&mut world.rng);
+    let mut faults = [&FAULTS[..], &sickness::FAULTS].concat();
+    faults.retain(|_| world.rng.u8(..3) > 0);
+    for _ in 0..ROUNDS {
+        world.tick_length = BUSY_TICK;
+        for _ in 0..world.rng.u32(..MAX_TICKS_PER_ROUND) {
+            world.start_some_work(0, &actors);
+            faults::inject_random_fault(&mut world.sets[0], &faults);
+            world.tick();
+        }
+        world.tick_length = QUIET_TICK;
+        go_on_without_one(&mut world);
+    }
+    faults::heal_all(&mut world.sets[0]);
+    world.run_final_checks(0);
+}
+
+/// Ends all faults but kills one member, and waits until a new message is confirmed.
+fn go_on_without_one(world: &mut World) {
+    let set = &mut world.sets[0];
+    faults::heal_all(set);
+    let any = set.rng.usize(..set.hosts.len());
+    let lost = elected(set).filter(|_| set.rng.bool()).unwrap_or(any);
+    set.log_event(format!("{lost} is killed, and stays down"));
+    set.hosts[lost].kill();
+    let mut end_before = None;
+    world.poll_until_done(0, |world| {
+        let set = &world.sets[0];
+        let master = &set.hosts[set.master().unwrap()];
+        let end_before = *end_before.get_or_insert(master.broker().log.end());
+        let has_confirmed_more = master.confirmed_offset() > end_before;
+        world.start_at_master(0, actors::SEND);
+        (!has_confirmed_more).then(|| format!("sends do not resume without {lost}"))
+    });
+}
+
+fn elected(set: &SimulatedSet) -> Option<usize> {
+    let master = set.network.get().elected_set().master;
+    master.map(|id| id as usize)
+}
+
+/// Kills the elected member, even if it has yet to become master.
+fn kill_elected(set: &mut SimulatedSet) {
+    if let Some(host) = elected(set).filter(|host| set.hosts[*host].is_up()) {
+        set.log_event(format!("the elected {host} is killed"));
+        set.hosts[host].kill();
+    }
+}
+
+fn cut_power_of_one(set: &mut SimulatedSet) {
+    if let Some(host) = set.pick_victim() {
+        faults::cut_power_of(set, host);
+    }
+}
+
+fn cut_power_of_all(set: &mut SimulatedSet) {
+    (0..set.hosts.len()).for_each(|host| faults::cut_power_of(set, host));
+}
