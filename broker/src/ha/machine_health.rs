@@ -90,7 +90,10 @@ impl Replication {
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
         let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
-        HealthSample::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times)
+        let mut sample =
+            HealthSample::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times);
+        sample.min_in_sync = self.config.get().store.min_in_sync_replicas as i64;
+        sample
     }
 
     pub(crate) fn machine_fault(&self) -> Option<MachineFault> {

@@ -68,7 +68,7 @@ impl Brokers {
                 continue;
             }
             // Step 3: the election of a master.
-            let heartbeats = brokers
+            let heartbeats: BTreeMap<i64, &Heartbeat> = brokers
                 .iter()
                 .map(|(id, broker)| (*id, &broker.heartbeat))
                 .collect();
@@ -98,13 +98,19 @@ impl Brokers {
             let no_master_reason = match decision {
                 Decision::Elect {
                     master,
-                    in_sync,
+                    mut in_sync,
                     may_lose_messages,
                 } => {
                     if may_lose_messages {
                         tracing::error!(
                             "broker {name} with brokerId={master} becomes master though it may lack acknowledged messages"
                         );
+                    } else if in_sync.len() < brokers[&master].health.min_in_sync() {
+                        // The new master acknowledges nothing until another member joins it. So the absent ones still
+                        // have every acknowledged message, and can be elected if it is lost too.
+                        let is_intact =
+                            |id: &&i64| heartbeats.get(*id).is_none_or(|last| last.intact);
+                        in_sync.extend(set.in_sync.iter().filter(is_intact));
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
                     commands.push(command(Change::Elect {
@@ -169,7 +175,7 @@ pub(super) enum NotElected {
     )]
     LacksMessages(i64),
     #[error(
-        "no other broker has all acknowledged messages. Name one with -b HOST:PORT and use --force to lose those that it lacks"
+        "no other broker has all acknowledged messages. `mqadmin broker elect HOST:PORT --force` elects one nevertheless, and loses those that it lacks"
     )]
     NoCandidate,
 }

@@ -68,6 +68,10 @@ impl MemberHealth {
         self.slowness.is_some_and(|slow| now < slow.until_ms)
     }
 
+    pub(super) fn min_in_sync(&self) -> usize {
+        usize::try_from(self.sample.min_in_sync).unwrap_or(0)
+    }
+
     fn hangs(&self) -> bool {
         self.sample.stall_ms > HUNG_AFTER_MS
     }

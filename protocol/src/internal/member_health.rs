@@ -49,6 +49,8 @@ body! {
         /// Whether the member is a master that is cut off from its slaves: it needs one, but none currently grants it a
         /// lease (a time-limited permission to act as master).
         is_isolated: bool = "isolated";
+        /// The member's `minInSyncReplicas`: with fewer members in sync, it acknowledges nothing as master.
+        min_in_sync: i64 = "minInSync";
         /// How long the oldest unfinished write or sync has waited for the disk, ms.
         stall_ms: i64 = "stallMillis";
         /// `None` if there were too few fsyncs to measure, or if the broker acknowledges sends without waiting for
@@ -64,6 +66,7 @@ impl HealthSample {
             is_isolated,
             stall_ms,
             sync_times,
+            min_in_sync: 0,
         }
     }
 }

@@ -223,7 +223,8 @@ impl InSync {
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
         // A new master keeps the committed slaves until they have had time to connect, unless they are shutting down.
-        if !self.is_connect_grace_over {
+        // If it has none to spare, sends would wait for that time although another slave is ready.
+        if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
             let leaves = |id: &&i64| {
                 self.slaves
                     .iter()
@@ -538,6 +539,16 @@ mod tests {
             "both can still be elected"
         );
         set.record_ack(B, 60, &at(2_010, 60));
+        assert_eq!(set.propose(2), Some((1, [2].into())));
+    }
+
+    #[test]
+    fn a_new_master_does_not_wait_for_its_only_slave_if_another_is_ready() {
+        let mut set = InSync::default();
+        set.apply_committed(1, [1].into());
+        set.update(&at(10, 50));
+        assert_eq!(set.propose(2), Some((1, [1].into())));
+        set.record_ack(B, 50, &at(20, 50));
         assert_eq!(set.propose(2), Some((1, [2].into())));
     }
 
