@@ -166,6 +166,9 @@ minimq_common::config! {
         /// `brokerRole`, the default is 2000. With `quickFailover` it is 1500. In an elected set, a slave that still answers gets at
         /// least 2500.
         ha_max_time_slave_not_catchup: u64 = 3000, "haMaxTimeSlaveNotCatchup", mutable, range(100..=600_000);
+        /// In an elected set, this broker's disk never counts as slow while its syncs take at most this long, ms. Raise it to accept a
+        /// slower kind of disk than the other members have. Sends then wait for that disk.
+        ha_slow_sync_millis: i64 = 20, "haSlowSyncMillis", mutable, range(20..=2000);
         /// How long a send waits for a slave with `SYNC_MASTER`, ms. Then the answer says that the message was not
         /// copied in time. Raise it if a slow network causes such answers.
         slave_timeout: i64 = 3000, "slaveTimeout", mutable, range(0..=i64::MAX);

@@ -90,9 +90,11 @@ impl Replication {
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
         let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
+        let keys = &self.config.get().store;
+        let sync_times = sync_times.map(|times| times.tolerating(keys.ha_slow_sync_millis * 1000));
         let mut sample =
             HealthSample::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times);
-        sample.min_in_sync = self.config.get().store.min_in_sync_replicas as i64;
+        sample.min_in_sync = keys.min_in_sync_replicas as i64;
         sample
     }
 
@@ -135,8 +137,9 @@ impl Replication {
                     false => (Impact::NotReady, "It is out of the in-sync set"),
                 };
                 let reason = format!(
-                    "{disk} is slow: its syncs have taken over five times as long as those of the other members. {effect}. \
-                     Check the volume and its other users; the member is trusted again 30 s to 8 min after its last slow syncs"
+                    "{disk} is slow: sends have waited over five times as long for its syncs as for those of the other members. {effect}. \
+                     Check the volume and its other users; the member is trusted again 30 s to 8 min after its last slow syncs. \
+                     To accept a slower kind of disk, start this member with `--set haSlowSyncMillis=MS`, above the time of its syncs"
                 );
                 Problem::new(impact, ProblemKind::Disk, reason)
             }

@@ -19,6 +19,12 @@ const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
 /// Older syncs say nothing about the disk now.
 const MAX_AGE: Duration = Duration::from_secs(30);
+/// So many stalls within `MAX_AGE` are accidents, and no part of the recurring wait.
+const ACCIDENTAL_STALLS: usize = 2;
+/// The recurring wait is at most the longest sync of this last time, so that it ends when the disk recovers.
+const LATEST: Duration = Duration::from_secs(1);
+/// A sync that was overdue for this long has stalled, whatever its size.
+const STALL: Duration = Duration::from_secs(1);
 
 /// The running and the recent syncs of one store.
 #[derive(Debug, Default)]
@@ -39,6 +45,25 @@ struct Bucket {
     syncs: u32,
     total: Duration,
     min: Duration,
+    max: Duration,
+    /// The sum of the squares of the durations, s². Sends that arrive evenly wait in proportion to it.
+    squares: f64,
+    has_stalled: bool,
+}
+
+impl Bucket {
+    fn starting_at(start: Duration) -> Self {
+        Self {
+            start,
+            end: start,
+            syncs: 0,
+            total: Duration::ZERO,
+            min: Duration::MAX,
+            max: Duration::ZERO,
+            squares: 0.0,
+            has_stalled: false,
+        }
+    }
 }
 
 /// A token for a sync in flight. The sync counts as running until the token is passed to [`SyncMonitor::finish`].
@@ -61,26 +86,23 @@ impl SyncMonitor {
     /// Records that a sync has ended, and that it took `duration`.
     pub fn finish(&self, sync: RunningSync, duration: Duration) {
         let (start, now) = (sync.start, sync.start + duration);
+        let has_stalled = now >= sync.due + STALL;
         self.finish_untimed(sync);
         let buckets = &mut self.0.lock().buckets;
-        match buckets.back_mut() {
-            Some(last) if start < last.start + BUCKET_WIDTH => {
-                last.end = now;
-                last.syncs += 1;
-                last.total += duration;
-                last.min = last.min.min(duration);
-            }
-            _ => {
+        let mut bucket = buckets
+            .pop_back_if(|last| start < last.start + BUCKET_WIDTH)
+            .unwrap_or_else(|| {
                 buckets.retain(|bucket| bucket.end + MAX_AGE >= now);
-                buckets.push_back(Bucket {
-                    start,
-                    end: now,
-                    syncs: 1,
-                    total: duration,
-                    min: duration,
-                });
-            }
-        }
+                Bucket::starting_at(start)
+            });
+        bucket.end = now;
+        bucket.syncs += 1;
+        bucket.total += duration;
+        bucket.min = bucket.min.min(duration);
+        bucket.max = bucket.max.max(duration);
+        bucket.squares += duration.as_secs_f64().powi(2);
+        bucket.has_stalled |= has_stalled;
+        buckets.push_back(bucket);
     }
 
     /// Ends a sync without recording its duration. For work that can show a hung disk, but says nothing about how
@@ -102,21 +124,25 @@ impl SyncMonitor {
         oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
     }
 
-    /// The typical duration of the recent syncs (the median of the buckets' means), and the minimum. `None` if there
-    /// were too few.
+    /// The typical duration of the recent syncs (the median of the buckets' means), the minimum, and the waits. `None` if
+    /// there were too few.
     pub fn times(&self, now: Duration) -> Option<SyncTimes> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;
         let (mut syncs, mut min, mut means) = (0, Duration::MAX, Vec::new());
         let newest_first = buckets.iter().rev();
-        for bucket in newest_first.take_while(|bucket| bucket.end + MAX_AGE >= now) {
+        let recent = Vec::from_iter(newest_first.take_while(|bucket| bucket.end + MAX_AGE >= now));
+        for bucket in &recent {
             syncs += bucket.syncs;
             min = min.min(bucket.min);
             means.push(bucket.total / bucket.syncs);
             if syncs >= MIN_SYNCS && bucket.start + MIN_WINDOW <= end {
                 // Each bucket has the same weight. Otherwise a moment of quick syncs would outweigh seconds of slow ones.
                 means.sort();
-                return Some(SyncTimes::new(means[means.len() / 2], min));
+                return Some(with_waits(
+                    SyncTimes::new(means[means.len() / 2], min),
+                    &recent,
+                ));
             }
         }
         None
@@ -135,10 +161,28 @@ impl SyncMonitor {
         means.get(means.len() / 2).copied()
     }
 
-    /// Discards the times of the finished syncs.
+    /// Discards the times of the finished syncs, except of those that were too slow even for their size.
     pub fn reset_times(&self) {
-        self.0.lock().buckets.clear();
+        self.0.lock().buckets.retain(|bucket| bucket.has_stalled);
     }
+}
+
+/// `recent` are the buckets of at least `MIN_WINDOW`, the newest first.
+fn with_waits(times: SyncTimes, recent: &[&Bucket]) -> SyncTimes {
+    let (start, end) = (recent[recent.len() - 1].start, recent[0].end);
+    let mut squares = Vec::from_iter(recent.iter().map(|bucket| bucket.squares));
+    squares.sort_by(|first, second| second.total_cmp(first));
+    let wait_without = |stalls, window: Duration| {
+        Duration::from_secs_f64(squares.iter().skip(stalls).sum::<f64>() / window.as_secs_f64())
+    };
+    let latest = recent
+        .iter()
+        .take_while(|bucket| bucket.end + LATEST >= end);
+    let longest_latest = latest.map(|bucket| bucket.max).max().unwrap_or_default();
+    times.with_waits(
+        wait_without(0, (end - start).max(MIN_WINDOW)),
+        wait_without(ACCIDENTAL_STALLS, MAX_AGE).min(longest_latest),
+    )
 }
 
 #[cfg(test)]
@@ -177,6 +221,20 @@ mod tests {
         run(&monitor, 0..1_000, 1);
         run(&monitor, 1_000..6_000, 5_000);
         assert_eq!(min_and_median_ms(&monitor, 6_000).unwrap().0, 1);
+    }
+
+    #[test]
+    fn the_third_stall_recurs_also_after_a_reset_and_until_the_disk_is_quick_again() {
+        let monitor = SyncMonitor::default();
+        let recurring_ms = |now_ms| monitor.times(now_ms * MS).unwrap().recurring_wait_us / 1000;
+        for (start, expected_ms) in [(0, 0), (7_000, 0), (14_000, 300)] {
+            monitor.reset_times();
+            run(&monitor, start..start + 4_000, 1);
+            run(&monitor, start + 4_000..start + 7_000, 3_000);
+            assert_eq!(recurring_ms(start + 7_000), expected_ms);
+        }
+        run(&monitor, 21_000..22_500, 1);
+        assert_eq!(recurring_ms(22_500), 1);
     }
 
     #[test]

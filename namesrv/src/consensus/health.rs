@@ -26,8 +26,7 @@ use super::decide::{Decision, WRITE_FAILURE_PENALTY_MS, elect_successor};
 use super::heartbeats::{Broker, Brokers};
 use super::state::BrokerSet;
 
-/// A disk is slow if each recent fsync took longer than this, and longer than [`SLOW_FACTOR`] times another member's
-/// median.
+/// A disk is slow only if it is slower than this, and [`SLOW_FACTOR`] times slower than others.
 const SLOW_SYNC_US: i64 = 20_000;
 const SLOW_FACTOR: i64 = 5;
 /// A slow member counts as healthy again after `WRITE_FAILURE_PENALTY_MS` without slow syncs. Each relapse doubles that
@@ -128,9 +127,7 @@ impl MemberHealth {
             next.unreachable_until_ms = now + WRITE_FAILURE_PENALTY_MS;
         }
         let faster_members = sample.sync_times.map_or(0, |times| {
-            let is_much_faster = |other: &&SyncTimes| {
-                times.min_us > SLOW_SYNC_US.max(other.median_us.saturating_mul(SLOW_FACTOR))
-            };
+            let is_much_faster = |other: &&SyncTimes| is_much_slower(times, **other);
             others.iter().filter(is_much_faster).count()
         });
         // It takes two much faster members to count as slow, but only one to remain so. Otherwise a slow member would
@@ -148,6 +145,15 @@ impl MemberHealth {
         }
         next
     }
+}
+
+/// Whether all recent syncs of a disk were much slower than those of another, or sends keep waiting much longer for it.
+/// Each comparison takes the kinder figure of this disk, so that a stall of both never singles one out.
+fn is_much_slower(disk: SyncTimes, other: SyncTimes) -> bool {
+    let exceeds = |us, other_us: i64| us > SLOW_SYNC_US.max(other_us.saturating_mul(SLOW_FACTOR));
+    let other_wait_us = other.wait_us.map(|us| us.max(other.median_us));
+    exceeds(disk.min_us, other.median_us)
+        || other_wait_us.is_some_and(|other_us| exceeds(disk.recurring_wait_us, other_us))
 }
 
 /// The members of `set` that send heartbeats and are not stopping.

@@ -19,7 +19,8 @@ pub const UNHEALTHY_MEMBERS_FIELD: &str = "verdict";
 pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
-    /// The durations of the commit log's most recent fsyncs. Covers a few seconds, not counting idle ones.
+    /// The durations of the commit log's most recent fsyncs. Median and minimum cover a few seconds, not counting idle
+    /// ones. The two waits cover half a minute.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
@@ -27,6 +28,11 @@ body! {
         median_us: i64 = "medianMicros";
         /// The minimum duration, µs.
         min_us: i64 = "minMicros";
+        /// The part of `wait_us` that comes again and again, and has not stopped, µs.
+        recurring_wait_us: i64 = "recurringWaitMicros";
+        /// How long the fsync took that was running at a random moment, on average, µs. A long fsync holds up more sends
+        /// than a short one, and weighs more here. `None` from earlier releases.
+        wait_us: Option<i64> = "waitMicros";
     }
 }
 
@@ -36,6 +42,28 @@ impl SyncTimes {
         Self {
             median_us: median.as_micros() as i64,
             min_us: min.as_micros() as i64,
+            ..Self::default()
+        }
+    }
+
+    /// Adds the two waits.
+    #[must_use]
+    pub fn with_waits(self, wait: Duration, recurring: Duration) -> Self {
+        Self {
+            wait_us: Some(wait.as_micros() as i64),
+            recurring_wait_us: recurring.as_micros() as i64,
+            ..self
+        }
+    }
+
+    /// The times without the signs of a slow disk that stay within `limit_us`.
+    #[must_use]
+    pub fn tolerating(self, limit_us: i64) -> Self {
+        let if_beyond = |us| if us > limit_us { us } else { 0 };
+        Self {
+            min_us: if_beyond(self.min_us),
+            recurring_wait_us: if_beyond(self.recurring_wait_us),
+            ..self
         }
     }
 }

@@ -84,6 +84,22 @@ fn a_disk_is_slow_only_beside_two_that_are_much_quicker() {
 }
 
 #[test]
+fn a_disk_with_quick_syncs_is_slow_if_sends_keep_waiting_for_it_alone() {
+    let waits = |all_ms, recurring_ms| {
+        let ms = Duration::from_millis;
+        let times = SyncTimes::new(ms(1), ms(1)).with_waits(ms(all_ms), ms(recurring_ms));
+        HealthSample::new(false, 0, Some(times))
+    };
+    let slow_among = |other| {
+        let all = [other, waits(300, 100), other];
+        Scene::new().report(&all, 1_000).slow()
+    };
+    assert_eq!(slow_among(waits(1, 1)), [1]);
+    assert!(slow_among(waits(200, 1)).is_empty());
+    assert!(slow_among(syncs_in(1)).is_empty(), "an earlier release");
+}
+
+#[test]
 fn a_slow_master_hands_over_if_another_member_is_in_sync() {
     let slow_master = [100, 1, 1].map(syncs_in);
     assert!(Scene::new().report(&slow_master, 500).hands_over);
