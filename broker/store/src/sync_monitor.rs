@@ -148,8 +148,8 @@ impl SyncMonitor {
         None
     }
 
-    /// The median duration of the latest syncs, however few or old they are. For display only: it is too unreliable to
-    /// classify the disk.
+    /// The median duration of the latest syncs, however few or old they are. It is too unreliable to classify the
+    /// disk.
     pub fn latest_time(&self) -> Option<Duration> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;

@@ -24,9 +24,11 @@ use std::time::Duration;
 
 use minimq_store::Member;
 
-/// A slave starts to count when its lag is at most the maximum lag divided by this. Confirmations stall until it has
-/// caught up.
+/// A slave starts to count when its lag is at most the maximum lag divided by this, apart from the syncs that it cannot
+/// avoid. Confirmations stall until it has caught up.
 const JOIN_LAG_DIVISOR: u32 = 8;
+/// Under load, a slave finishes its running sync before it begins the one of a new message.
+const UNAVOIDABLE_SYNCS: u32 = 2;
 /// The lower bound of the lag limit if masters are elected. It is long enough that a single fsync of 2 s does not
 /// remove a responsive slave, and shorter than the producers' send timeout of 3 s.
 const MIN_LAG_LIMIT_WITH_ELECTIONS: Duration = Duration::from_millis(2_500);
@@ -65,6 +67,8 @@ pub(crate) struct InSync {
     is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
     slow_broker_ids: Vec<i64>,
+    /// How long this master's own syncs take, if sends wait for them.
+    sync_time: Duration,
     /// The last time at which too many slaves were lagging for the rest to satisfy `minInSyncReplicas`.
     last_common_stall: Option<Duration>,
 }
@@ -209,6 +213,10 @@ impl InSync {
         self.slow_broker_ids = slow;
     }
 
+    pub(crate) fn set_sync_time(&mut self, sync_time: Duration) {
+        self.sync_time = sync_time;
+    }
+
     /// The version of the committed set, and the slaves that this master wants in the next version. `None` without
     /// elections.
     pub(crate) fn propose(&mut self, min_in_sync: usize) -> Option<(i64, BTreeSet<i64>)> {
@@ -309,12 +317,14 @@ impl InSync {
         self.slaves.retain(|slave| {
             inputs.is_within(slave.last_ack_time, inputs.max_lag) || slave.is_electable(committed)
         });
+        let safe_lag = max_lag * 4 / 5;
+        // Hysteresis: joining requires a much smaller lag than staying.
+        let join_lag = inputs.max_lag / JOIN_LAG_DIVISOR + self.sync_time * UNAVOIDABLE_SYNCS;
         for slave in &mut self.slaves {
-            // Hysteresis: joining requires a much smaller lag than staying.
             let limit = if slave.keeps_up {
                 max_lag
             } else {
-                inputs.max_lag / JOIN_LAG_DIVISOR
+                join_lag.min(safe_lag)
             };
             slave.keeps_up = is_responsive(slave) && lags_at_most(slave, limit);
         }
@@ -322,7 +332,7 @@ impl InSync {
         // If all disks stall together, the slaves exceed the lag limit, and recover, at slightly different times. None
         // should be removed for that. So record a common stall whenever too few slaves are within 80% of the limit, and
         // keep responsive members in the set until `max_lag` after it.
-        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, max_lag * 4 / 5);
+        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, safe_lag);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);
         }

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_store::internal::sync_monitor;
 use minimq_store::{Member, PhysicalOffset, Refusal, Store};
 use tokio::time::Instant;
 
@@ -96,6 +97,9 @@ impl ReplicationGate {
             .store
             .as_ref()
             .is_some_and(|store| must_restore(config, store));
+        let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
+        let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
+        self.in_sync.set_sync_time(sync_time.unwrap_or_default());
         let config = &config.store;
         self.root.clone_from(&config.store_path_root_dir);
         self.max_lag = Duration::from_millis(config.ha_max_time_slave_not_catchup);
