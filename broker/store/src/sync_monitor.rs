@@ -163,7 +163,12 @@ impl SyncMonitor {
 
     /// Discards the times of the finished syncs, except of those that were too slow even for their size.
     pub fn reset_times(&self) {
-        self.0.lock().buckets.retain(|bucket| bucket.has_stalled);
+        let buckets = &mut self.0.lock().buckets;
+        buckets.retain(|bucket| bucket.has_stalled);
+        // The discarded syncs between the stalls may have been quick.
+        for bucket in buckets {
+            bucket.min = Duration::ZERO;
+        }
     }
 }
 
