@@ -108,6 +108,17 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     assert_eq!(run.out.lines().count(), 3, "{run:?}");
     std::fs::rename(&disks[1], store.join("commitlog")).unwrap();
 
+    // Files for which a start is refused.
+    for name in ["epochs", "damaged", "unrepaired", "commitlog.unfinished"] {
+        std::fs::write(store.join(name), "1\t2\nsum\t00000000\n").unwrap();
+        let run = bare(&format!("storeVerify {dir}"));
+        assert!(
+            run.status == 4 && run.out.contains(&format!("no start: {dir}")),
+            "{name}: {run:?}"
+        );
+        std::fs::remove_file(store.join(name)).unwrap();
+    }
+
     // One byte of the second body is turned.
     let place = records[1]["commitLogOffset"].as_u64().unwrap();
     turn_byte(&store, b"second-body");

@@ -40,6 +40,8 @@ use crate::small_file::{
     ChecksumStatus, read_text, replace_file, reserve_room, split_checksum, with_checksum,
 };
 
+const FILE_NAME: &str = "epochs";
+
 /// Maximum number of epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
 
@@ -181,6 +183,18 @@ impl EpochsContent {
         self.epochs.retain(|epoch| epoch.start < end);
     }
 
+    /// `None` if the store has no such file.
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Option<Self>, StoreError> {
+        let path = root.join(FILE_NAME);
+        let Some(text) = read_text(disk, &path)? else {
+            return Ok(None);
+        };
+        Self::parse(&text).map(Some).ok_or(StoreError::StrayFile {
+            path,
+            reason: "its checksum is wrong; without this file the store is replicated as a new one",
+        })
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let (lines, ChecksumStatus::Valid) = split_checksum(text) else {
             return None;
@@ -287,19 +301,12 @@ impl Epochs {
         sync_flush: bool,
         checkpoint: &CheckpointContent,
     ) -> Result<Self, StoreError> {
-        let path = root.join("epochs");
+        let path = root.join(FILE_NAME);
         let boot_id = match sync_flush {
             true => SYNCED.into(),
             false => disk.boot_id(),
         };
-        let mut content = None;
-        if let Some(text) = read_text(&**disk, &path)? {
-            let read = EpochsContent::parse(&text);
-            content = Some(read.ok_or_else(|| StoreError::StrayFile {
-                path: path.clone(),
-                reason: "its checksum is wrong; without this file the store is replicated as a new one",
-            })?);
-        }
+        let content = EpochsContent::read(&**disk, root)?;
         let epochs = Self {
             boot_id,
             path,

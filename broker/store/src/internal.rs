@@ -24,7 +24,7 @@ pub use crate::scrub::ScrubPass;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::sync_monitor::{RunningSync, SyncMonitor};
-pub use crate::verify::verify_and_show;
+pub use crate::verify::{obstacles_to_start, verify_and_show};
 
 use std::path::PathBuf;
 use std::sync::Arc;

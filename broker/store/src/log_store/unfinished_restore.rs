@@ -10,7 +10,7 @@ use crate::io::Disk;
 pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
 
 /// Fails if a restore into `root` was interrupted. The store would otherwise open as an empty one.
-pub(super) fn refuse_unfinished_restore(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+pub(crate) fn refuse_unfinished_restore(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     match disk.exists(&root.join(UNFINISHED_LOG)) {
         true => Err(StoreError::io(
             root,

@@ -35,13 +35,15 @@ use crate::checkpoint::{CheckpointContent, CheckpointFile};
 use crate::commit_log::file::LogFile;
 use crate::config::StoreConfig;
 use crate::consume_queue::{Deletions, QueueIdsByTopic};
-use crate::damage::DamagedRange;
 use crate::damage::files::{DAMAGED, parse_damaged};
 use crate::damage::list::{DamageState, DamagedPart};
+use crate::damage::{DamageList, DamagedRange};
 use crate::delay_level::DelayLevels;
 use crate::dispatch_record::DispatchRecord;
+use crate::epochs::EpochsContent;
 use crate::error::StoreError;
-use crate::io::is_in_use;
+use crate::io::{Disk, RealDisk, is_in_use};
+use crate::log_store::unfinished_restore::refuse_unfinished_restore;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::scan::Scan;
 use crate::recovery::tail::TailRule;
@@ -340,6 +342,18 @@ pub fn verify_and_show(
     observe: &mut dyn FnMut(&RecordRef<'_>),
 ) -> Result<VerifyReport, StoreError> {
     reader.check(progress, observe)
+}
+
+/// The errors with which a start would refuse the small files beside the log, the queues and the index.
+#[must_use]
+pub fn obstacles_to_start(reader: &StoreReader) -> Vec<StoreError> {
+    let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), &reader.root);
+    let errors = [
+        refuse_unfinished_restore(&*disk, root).err(),
+        EpochsContent::read(&*disk, root).err(),
+        DamageList::load(&disk, root).err(),
+    ];
+    errors.into_iter().flatten().collect()
 }
 
 /// Receives the records of the recovery scan. In a real recovery, the `Derived` implementation rebuilds the consume

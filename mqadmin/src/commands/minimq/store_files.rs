@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::internal::verify_and_show;
+use minimq_store::internal::{obstacles_to_start, verify_and_show};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
@@ -144,13 +144,16 @@ fn verify(store: &Store) -> Outcome {
     bar.finish_and_clear();
     let end = report.log.end.get();
     let journal_findings = journal.findings(report.log_min.get());
-    let listed_journal_findings = || journal_findings.iter().take(MAX_LISTED_FINDINGS).cloned();
+    let obstacles = obstacles_to_start(&reader).into_iter();
+    let mut other_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
+    other_findings.extend_from_slice(&journal_findings);
+    let listed_other_findings = || other_findings.iter().take(MAX_LISTED_FINDINGS).cloned();
     let findings: Vec<String> = report
         .findings
         .list
         .iter()
         .map(ToString::to_string)
-        .chain(listed_journal_findings())
+        .chain(listed_other_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
     // `damage` returns the others, the real corruption: a capped list, and their total.
@@ -158,10 +161,10 @@ fn verify(store: &Store) -> Outcome {
     let corruption: Vec<String> = corruption
         .iter()
         .map(ToString::to_string)
-        .chain(listed_journal_findings())
+        .chain(listed_other_findings())
         .collect();
-    let corruption_total = corruption_total + journal_findings.len() as u64;
-    let is_intact = report.is_sound() && journal_findings.is_empty();
+    let corruption_total = corruption_total + other_findings.len() as u64;
+    let is_intact = report.is_sound() && other_findings.is_empty();
     let needs_recovery = !is_intact && corruption_total == 0;
     let json = json!({
         "sound": is_intact, "needsOnlyRecovery": needs_recovery, "clean": report.clean, "from": report.log_min.get(), "end": end,
@@ -173,7 +176,7 @@ fn verify(store: &Store) -> Outcome {
         },
         "index": { "files": report.index.files, "matched": report.index.matched, "behind": report.index.behind },
         "journal": { "records": journal.records(), "gaps": journal_findings.len() },
-        "findings": findings, "findingsTotal": report.findings.total + journal_findings.len() as u64,
+        "findings": findings, "findingsTotal": report.findings.total + other_findings.len() as u64,
     });
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
     let matching = |count| text::count_as(count, "entry that matches", "entries that match");
@@ -227,7 +230,7 @@ fn verify(store: &Store) -> Outcome {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
     });
-    if journal_findings.is_empty() && may_affect_journal {
+    if other_findings.is_empty() && may_affect_journal {
         out = out.line(
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
