@@ -18,7 +18,7 @@ use crate::ports::Ports;
 const TOPIC: &str = "DemoFailover";
 /// How long the application sends before the kill, and after it can send again.
 const SEND_DURATION: Duration = Duration::from_secs(2);
-/// Limit for each wait. A failover normally takes about 7 s.
+/// Limit for each wait. A failover normally takes under 2 s.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker in a process of its own; killed when dropped.
@@ -40,6 +40,8 @@ impl Broker {
             "brokerName=broker-a".to_owned(),
             "brokerRole=SYNC_MASTER".to_owned(),
             "enableControllerMode=true".to_owned(),
+            // As on nodes. A failover is quick only with it.
+            "minInSyncReplicas=2".to_owned(),
             "listenPort=0".to_owned(),
             "bindAddress=127.0.0.1".to_owned(),
             "brokerIP1=127.0.0.1".to_owned(),
