@@ -19,6 +19,19 @@ const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
     "its master takes the messages",
 ];
 
+/// The reason in [`Error::NameServers`] if a name server runs, but gives no routes.
+pub const LONE_NAME_SERVER: &str =
+    "it gives no routes, because it cannot reach a majority of the name servers";
+
+fn describe_name_servers(tried: &str, source: &CallError) -> String {
+    match source {
+        CallError::Connect { addr, reason } if &**reason == LONE_NAME_SERVER => format!(
+            "of the name servers {tried}, only {addr} answers, and {reason}. Start the other nodes, or check the network between them"
+        ),
+        _ => format!("no name server answers, tried {tried}: {source}"),
+    }
+}
+
 /// Result with [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -42,8 +55,8 @@ pub enum Error {
         /// The error of that message.
         source: Box<Error>,
     },
-    /// No name server has answered.
-    #[error("no name server answers, tried {tried}: {source}")]
+    /// No name server has answered, or only one that is cut off from the others.
+    #[error("{}", describe_name_servers(.tried, .source))]
     NameServers {
         /// The addresses tried, joined by `;`.
         tried: String,

@@ -10,3 +10,4 @@ pub use crate::admin::store_hosts::registered_broker_of;
 pub use crate::admin::usage::{group_lags, topic_usage};
 pub use crate::client::builder_inside_server;
 pub use crate::dialling::WRONG_BROKER;
+pub use crate::error::LONE_NAME_SERVER;

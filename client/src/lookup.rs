@@ -13,7 +13,8 @@ use minimq_remoting::CallError;
 use tokio::time::Instant;
 
 use crate::core::{Core, body_of};
-use crate::error::{Error, Result};
+use crate::error::{Error, LONE_NAME_SERVER, Result};
+use crate::name_servers::is_closed;
 use crate::route::{Route, any_address};
 use crate::route_table::FailedFetch;
 
@@ -36,10 +37,14 @@ impl Core {
         let mut request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
         // Identify as a Rust client, for which the route lists the master's own address rather than a load balancer's.
         request.language = minimq_protocol::Language::Rust;
-        let (addr, answer) = self
-            .name_servers
-            .call(&self.remoting, &request, timeout)
-            .await?;
+        let answered = self.name_servers.call(&self.remoting, &request, timeout);
+        let (addr, answer) = match answered.await {
+            Err(Error::NameServers { tried, source }) if is_closed(&source) => {
+                let source = self.find_lone_name_server(timeout).await.unwrap_or(source);
+                return Err(Error::NameServers { tried, source });
+            }
+            answered => answered?,
+        };
         match answer.code {
             response::SUCCESS if !answer.body.is_empty() => {
                 let data = body_of(&addr, &answer, TopicRouteData::from_json)?;
@@ -60,6 +65,18 @@ impl Core {
                 remark: answer.remark().to_owned(),
             }),
         }
+    }
+
+    /// A name server without a majority closes the connection when it is asked for a route, but answers other requests.
+    /// Returns the error that says so, if one answers.
+    async fn find_lone_name_server(&self, timeout: Duration) -> Option<CallError> {
+        let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
+        let answered = self.name_servers.call(&self.remoting, &request, timeout);
+        let (addr, _) = answered.await.ok()?;
+        Some(CallError::Connect {
+            addr,
+            reason: LONE_NAME_SERVER.into(),
+        })
     }
 
     /// Runs `lookup`, but fails at `deadline`, which may come before the request's own timeout.

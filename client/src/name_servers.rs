@@ -11,7 +11,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
 use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
-use minimq_remoting::Client as Remoting;
+use minimq_remoting::{CallError, Client as Remoting, SendError};
 use parking_lot::RwLock;
 
 use crate::error::{Error, Result};
@@ -125,7 +125,8 @@ impl NameServers {
                 }
                 Ok(Some((_, Err(error)))) => {
                     tracing::debug!(%error, "name server does not answer");
-                    last_error = Some(error);
+                    // A server that has closed the connection is running, and its error tells more.
+                    last_error = last_error.filter(is_closed).or(Some(error));
                 }
                 // All servers were asked, and all have failed.
                 Ok(None) => break,
@@ -146,6 +147,10 @@ impl NameServers {
             state.preferred = index;
         }
     }
+}
+
+pub(crate) fn is_closed(error: &CallError) -> bool {
+    matches!(error, CallError::Send(SendError::Closed { .. }))
 }
 
 /// Adds two fields to a lookup. One says that this client understands gateways, so a gateway leaves the

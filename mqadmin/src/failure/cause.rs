@@ -2,7 +2,7 @@
 //! `NO_PERMISSION`, so only the remark (the response's error text) says what is wrong. This is the only module that
 //! branches on the text of an error.
 
-use minimq_client::internal::WRONG_BROKER;
+use minimq_client::internal::{LONE_NAME_SERVER, WRONG_BROKER};
 use minimq_client::{CallError, Error, ErrorKind, SendError};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
@@ -14,6 +14,8 @@ pub(crate) enum Cause {
     Certificate,
     /// An address leads to a broker of another cluster. The error names the remedy.
     WrongBroker,
+    /// Only a name server without a majority is left. The error names the remedy.
+    LoneNameServer,
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0, RocketMQ 5's scheme of users and policies.
     UserDenied,
@@ -66,6 +68,9 @@ impl Cause {
     fn of_call(error: &CallError) -> Option<Self> {
         match error {
             CallError::Send(SendError::Closed { .. }) => Some(Self::ConnectionClosed),
+            CallError::Connect { reason, .. } if &**reason == LONE_NAME_SERVER => {
+                Some(Self::LoneNameServer)
+            }
             CallError::Connect { reason, .. } | CallError::BackingOff { reason, .. } => {
                 if reason.starts_with(WRONG_BROKER) {
                     return Some(Self::WrongBroker);

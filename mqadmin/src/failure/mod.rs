@@ -364,6 +364,7 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
         }
         Cause::UserChange
         | Cause::WrongBroker
+        | Cause::LoneNameServer
         | Cause::KeyWithoutEffect
         | Cause::ArchiveUnreadable
         | Cause::Missing(Item::Other) => return None,
