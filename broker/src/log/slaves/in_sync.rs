@@ -482,6 +482,18 @@ mod tests {
     }
 
     #[test]
+    fn a_slave_joins_under_load_if_it_lags_only_by_syncs_as_slow_as_its_masters() {
+        for (sync_ms, joins) in [(1, false), (250, true)] {
+            let mut set = InSync::default();
+            set.set_sync_time(Duration::from_millis(sync_ms));
+            for ms in (500..3_000).step_by(250) {
+                set.record_ack(A, ms - 500, &at(ms as u64, ms));
+            }
+            assert_eq!(set.counts(A), joins, "{sync_ms} ms");
+        }
+    }
+
+    #[test]
     fn after_a_start_slaves_have_time_to_come_back() {
         let mut set = InSync::default();
         set.resume(40, &at(0, 50));

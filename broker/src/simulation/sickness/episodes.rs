@@ -212,17 +212,3 @@ fn nothing_changes_when_all_disks_stall_again_and_again() {
         episode.finish();
     });
 }
-
-#[test]
-fn a_restarted_slave_rejoins_under_load_when_all_disks_are_equally_slow() {
-    run(0, |world| {
-        let mut episode = Episode::new(world);
-        (0..3).for_each(|host| episode.slow_down_disk(host, 5 * SLOW_SYNC, FOREVER_MS));
-        episode.broker_set().hosts[1].kill();
-        episode.send_for(4_000);
-        episode.broker_set().hosts[1].start();
-        episode.send_for(10_000);
-        episode.assert_roles(0, [0, 1, 2]);
-        episode.finish();
-    });
-}
