@@ -113,12 +113,7 @@ impl SimulatedSet {
                 && host.stall.is_none()
                 && host.records_at_risk.is_empty()
                 && host.broker().log.refuse_while_corrupt().is_ok()
-                && host
-                    .broker()
-                    .store
-                    .log_store()
-                    .epochs()
-                    .is_some_and(|epochs| epochs.intact)
+                && host.is_log_intact()
         };
         self.scenario.topology == Topology::Elected
             && in_sync == self.hosts.len() - 1

@@ -170,6 +170,12 @@ impl Host {
             })
     }
 
+    /// Whether the running broker is sure that no power cut has taken an acknowledged message from its log.
+    pub(super) fn is_log_intact(&self) -> bool {
+        let epochs = self.broker().store.log_store().epochs();
+        epochs.is_some_and(|epochs| epochs.intact)
+    }
+
     /// The log offset below which this master's records must survive every simulated fault.
     pub(super) fn confirmed_offset(&self) -> i64 {
         let log = self.broker().store.log();

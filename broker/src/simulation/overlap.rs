@@ -2,16 +2,19 @@
 //! power cut of all three. No disk loses what it has synced, so any two members have all acknowledged messages.
 //!
 //! Two rules are checked. The audit and the model check that no acknowledged message is lost. And after each round of
-//! faults one member stays down, and sends have to resume with the other two, without an operator.
+//! faults one member stays down, and sends have to resume with the other two, without an operator. The first rule
+//! wins if the running members of the in-sync set cannot tell whether they have lost a message.
 
 use super::faults::{self, Fault};
+use super::host::Host;
 use super::scenario::Scenario;
 use super::set::SimulatedSet;
 use super::world::{BUSY_TICK, QUIET_TICK, World};
-use super::{actors, log_event, sickness};
+use super::{actors, log_event, now_ms, sickness};
 
 const ROUNDS: u32 = 3;
 const MAX_TICKS_PER_ROUND: u32 = 200;
+const MAX_ELECTION_MS: i64 = 20_000;
 const FAULTS: [Fault; 7] = [
     faults::kill,
     faults::partition_network,
@@ -52,6 +55,13 @@ fn go_on_without_one(world: &mut World) {
     let lost = elected(set).filter(|_| set.rng.bool()).unwrap_or(any);
     set.log_event(format!("{lost} is killed, and stays down"));
     set.hosts[lost].kill();
+    let deadline_ms = now_ms() + MAX_ELECTION_MS;
+    while world.sets[0].master().is_none() && now_ms() < deadline_ms {
+        world.tick();
+    }
+    if world.sets[0].master().is_none() && only_doubtful_logs_are_in_sync(&world.sets[0]) {
+        return log_event("the set waits for the member that is down");
+    }
     let mut end_before = None;
     world.poll_until_done(0, |world| {
         let set = &world.sets[0];
@@ -61,6 +71,14 @@ fn go_on_without_one(world: &mut World) {
         world.start_at_master(0, actors::SEND);
         (!has_confirmed_more).then(|| format!("sends do not resume without {lost}"))
     });
+}
+
+/// Whether members of the in-sync set are running, but a power cut has left none of them sure of the end of its log.
+fn only_doubtful_logs_are_in_sync(set: &SimulatedSet) -> bool {
+    let in_sync = set.network.get().elected_set().in_sync;
+    let hosts = in_sync.iter().map(|id| &set.hosts[*id as usize]);
+    let mut running = hosts.filter(|host| host.is_up()).peekable();
+    running.peek().is_some() && !running.any(Host::is_log_intact)
 }
 
 fn elected(set: &SimulatedSet) -> Option<usize> {

@@ -68,7 +68,7 @@ impl Brokers {
                 continue;
             }
             // Step 3: the election of a master.
-            let heartbeats: BTreeMap<i64, &Heartbeat> = brokers
+            let heartbeats = brokers
                 .iter()
                 .map(|(id, broker)| (*id, &broker.heartbeat))
                 .collect();
@@ -108,9 +108,7 @@ impl Brokers {
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
                         // The new master acknowledges nothing until another member joins it. So the absent ones still
                         // have every acknowledged message, and can be elected if it is lost too.
-                        let is_intact =
-                            |id: &&i64| heartbeats.get(*id).is_none_or(|last| last.intact);
-                        in_sync.extend(set.in_sync.iter().filter(is_intact));
+                        in_sync.extend(&set.in_sync);
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
                     commands.push(command(Change::Elect {

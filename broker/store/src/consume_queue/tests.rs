@@ -411,17 +411,19 @@ fn add_topics(queues: &ConsumeQueues, count: usize) {
 
 #[test]
 fn recovery_neither_rewrites_intact_queues_nor_creates_files_for_new_ones() {
-    let recover_with_operations = |allowed| {
+    let recover_without = |operations: &[Operation]| {
         let disk = SimulatedDisk::new();
         fill(&recovered_on(&disk), 0..15);
-        disk.fail_power_before(allowed);
+        for operation in operations {
+            disk.fail(*operation, "", 5);
+        }
         let queues = recovered_on(&disk);
         add_topics(&queues, 1);
         queues.truncate(1500)
     };
-    // The only operation is one sync, for what the crashed run may have erased.
-    recover_with_operations(1).unwrap();
-    let error = recover_with_operations(0).unwrap_err().to_string();
+    recover_without(&[Operation::Write, Operation::Allocate, Operation::Remove]).unwrap();
+    // It does sync what the crashed run may have erased.
+    let error = recover_without(&[Operation::Sync]).unwrap_err().to_string();
     assert!(error.contains("flush all files"), "{error}");
 }
 
