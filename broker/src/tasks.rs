@@ -188,7 +188,7 @@ async fn expire_clients(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
-        for (group, connection) in broker.clients.expire_members(now_ms) {
+        for (group, connection) in broker.clients.expire(now_ms) {
             on_consumer_left(&broker, &group);
             broker.notices.add(&group);
             tracing::info!(peer = %connection.peer(), "client without a heartbeat for 120 s, closed");

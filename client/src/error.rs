@@ -21,12 +21,12 @@ const LEGACY_NOT_MASTER_REMARKS: [&str; 2] = [
 
 /// The reason in [`Error::NameServers`] if a name server runs, but gives no routes.
 pub const LONE_NAME_SERVER: &str =
-    "it gives no routes, because it cannot reach a majority of the name servers";
+    "gives no routes, because it cannot reach a majority of the name servers";
 
 fn describe_name_servers(tried: &str, source: &CallError) -> String {
     match source {
         CallError::Connect { addr, reason } if &**reason == LONE_NAME_SERVER => format!(
-            "of the name servers {tried}, only {addr} answers, and {reason}. Start the other nodes, or check the network between them"
+            "the name server {addr} answers, but {reason} ({tried}). If it is on the only node that is left, start the others. Otherwise check the network between them"
         ),
         _ => format!("no name server answers, tried {tried}: {source}"),
     }

@@ -127,7 +127,7 @@ fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
     WAIT.until("the last node says that it is not ready", || {
         !machines.is_ready(master)
     });
-    let remedy = format!("only {} answers", machines.address(master));
+    let remedy = format!("{} answers, but gives no routes", machines.address(master));
     WAIT.until("a send says that one node is left", || {
         machines.run("topic produce T alone").err.contains(&remedy)
     });

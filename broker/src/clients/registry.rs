@@ -347,14 +347,9 @@ impl ClientRegistry {
             .collect()
     }
 
-    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed.
-    pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
-        let expired = self.expire_members(now_ms).into_iter();
-        expired.map(|(_, connection)| connection).collect()
-    }
-
-    /// As [`Self::expire`], with the group that each connection has left.
-    pub(crate) fn expire_members(&self, now_ms: i64) -> Vec<(String, Connection)> {
+    /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed, each with
+    /// the group that it has left.
+    pub(crate) fn expire(&self, now_ms: i64) -> Vec<(String, Connection)> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
         let is_expired = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;

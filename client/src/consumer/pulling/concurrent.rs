@@ -45,7 +45,9 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
         // A taken message counts as being with the application, so none stays taken while no handler is free.
         let first_permit = handler.acquire_permit().await;
         let free_permits = iter::from_fn(|| handler.permits.clone().try_acquire_owned().ok());
-        let mut taken = queue.take(batch_size * calls_per_take).into_iter();
+        let mut taken = queue
+            .take(batch_size.saturating_mul(calls_per_take))
+            .into_iter();
         let mut calls = 0;
         for permit in iter::once(first_permit).chain(free_permits) {
             if taken.len() == 0 || !queue.may_deliver() {

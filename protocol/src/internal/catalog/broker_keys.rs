@@ -62,6 +62,7 @@ pub const CLUSTER_KEYS: &[&str] = &[
     "haMaxTimeSlaveNotCatchup",
     "haSendHeartbeatInterval",
     "haSlaveFallbehindMax",
+    "haSlowSyncMillis",
     "haTransferBatchSize",
     "logLevel",
     "longPollingEnable",
