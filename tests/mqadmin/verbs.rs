@@ -374,6 +374,20 @@ fn a_seek_says_on_a_terminal_what_it_has_moved() {
 }
 
 #[test]
+fn a_reset_that_may_only_rewind_gives_a_new_group_its_start_in_every_queue() {
+    let lab = Lab::shared();
+    lab.topic("Started", 2);
+    lab.ok("topic produce Started a b c d");
+    lab.ok("topic purge Started --yes");
+    lab.ok("topic produce Started e f g h");
+    let dry = lab.line("group seek StartedCG --to end -t Started --dry-run");
+    assert_has(&dry.err, "so it would be created");
+    lab.ok("group create StartedCG");
+    lab.ok("resetOffsetByTime -g StartedCG -t Started -s now -f false");
+    assert_eq!(lab.json("consumerProgress -g StartedCG")["diffTotal"], 0);
+}
+
+#[test]
 fn a_common_option_has_its_effect_or_gets_a_warning() {
     let lab = Lab::shared();
     assert_has(

@@ -187,23 +187,35 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
+        // Read all offsets first. Once a new group has one, the broker starts its other queues at their beginning.
         let mut resets = Vec::new();
-        let mut effects = SideEffects::None;
         for queue in queues {
-            let reset = self.reset_queue_offline(queue, group, timestamp, forward);
-            resets.push(effects.track(reset.await)?);
+            resets.push(self.plan_reset(queue, group, timestamp, forward).await?);
+        }
+        let mut effects = SideEffects::None;
+        for reset in &resets {
+            if reset.new_offset == reset.timestamp_offset {
+                effects.track(self.seek(group, reset).await)?;
+            }
         }
         Ok(resets)
     }
 
-    async fn reset_queue_offline(
+    async fn seek(&self, group: &str, reset: &QueueReset) -> Result<()> {
+        let addr = self.core.master_or_slave(&reset.queue).await?;
+        // A consumer may be running although it is no member yet, for example after the broker has restarted.
+        let request = commit_offset_request(group, &reset.queue, reset.new_offset);
+        let request = request.with_ext(SEEK_FIELD, "true");
+        self.call(&addr, request).await.map(drop)
+    }
+
+    async fn plan_reset(
         &self,
         queue: &MessageQueue,
         group: &str,
         timestamp: i64,
         forward: bool,
     ) -> Result<QueueReset> {
-        let addr = self.core.master_or_slave(queue).await?;
         let broker_offset = self.max_offset(queue).await?;
         let consumer_offset = self.consumer_offset(group, queue).await?;
         // A timestamp of -1 means the end of the queue.
@@ -212,19 +224,10 @@ impl Admin {
             _ => self.search_offset(queue, timestamp).await?,
         };
         // Rewinding is always allowed. Moving ahead skips messages, so it needs `forward`.
-        let should_move =
-            forward || consumer_offset.is_none_or(|current| timestamp_offset <= current);
-        let new_offset = if should_move {
-            timestamp_offset
-        } else {
-            consumer_offset.unwrap_or(timestamp_offset)
+        let new_offset = match consumer_offset {
+            Some(current) if !forward => timestamp_offset.min(current),
+            _ => timestamp_offset,
         };
-        if should_move {
-            // A consumer may be running although it is no member yet, for example after the broker has restarted.
-            let request = commit_offset_request(group, queue, new_offset);
-            self.call(&addr, request.with_ext(SEEK_FIELD, "true"))
-                .await?;
-        }
         Ok(QueueReset {
             queue: queue.clone(),
             broker_offset,

@@ -417,8 +417,10 @@ async fn create_if_missing(
     let sets = settings::current_settings(cx, Kind::Group, group, &target).await;
     if sets.is_ok_and(|sets| sets.iter().all(Option::is_none)) {
         write_changes(cx, group, Changes::default(), &target, "created").await?;
-        cx.reach
-            .warn(format!("there was no group {group}, so it is created"));
+        cx.reach.warn(match cx.dry_run {
+            true => format!("there is no group {group}, so it would be created"),
+            false => format!("there was no group {group}, so it is created"),
+        });
     }
     Ok(())
 }

@@ -9,9 +9,10 @@ use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 use crate::queries::topics::RETENTION_KEYS;
 
-/// Keys that can be set cluster-wide, but may differ because they depend on a member's role or affect only its logging.
-const MAY_DIFFER: [&str; 3] = [
+/// Keys that can be set cluster-wide, but may differ because they depend on a member's role or disk, or affect only its logging.
+const MAY_DIFFER: [&str; 4] = [
     "logLevel",
+    "haSlowSyncMillis",
     "brokerHeartbeatInterval",
     "haMaxTimeSlaveNotCatchup",
 ];
