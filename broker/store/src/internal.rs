@@ -24,7 +24,7 @@ pub use crate::scrub::ScrubPass;
 pub use crate::sizes::shorter_log_files;
 pub use crate::store::{do_background_work, unused_topics};
 pub use crate::sync_monitor::{RunningSync, SyncMonitor};
-pub use crate::verify::{obstacles_to_start, verify_and_show};
+pub use crate::verify::verify_and_show;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,11 +36,18 @@ use crate::append::{Appended, Author, Notify};
 use crate::error::{Refusal, ReplicaError, StoreError};
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
+use crate::verify::StoreReader;
 
 /// The counters of the corruption checks of commit log, consume queues and key index.
 #[must_use]
 pub fn check_counters(store: &Store) -> &CheckCounters {
     &store.log().check_counters
+}
+
+/// The errors with which a start would refuse the small files beside the log, the queues and the index.
+#[must_use]
+pub fn obstacles_to_start(reader: &StoreReader) -> Vec<StoreError> {
+    reader.obstacles_to_start()
 }
 
 /// Tracks the running and the recent fsyncs of the commit log.

@@ -290,6 +290,16 @@ impl StoreReader {
         }
     }
 
+    pub(crate) fn obstacles_to_start(&self) -> Vec<StoreError> {
+        let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), &self.root);
+        let errors = [
+            refuse_unfinished_restore(&*disk, root).err(),
+            EpochsContent::read(&*disk, root).err(),
+            DamageList::load(&disk, root).err(),
+        ];
+        errors.into_iter().flatten().collect()
+    }
+
     fn log_min(&self) -> i64 {
         self.layout.log.first().map_or(0, |file| file.base)
     }
@@ -342,18 +352,6 @@ pub fn verify_and_show(
     observe: &mut dyn FnMut(&RecordRef<'_>),
 ) -> Result<VerifyReport, StoreError> {
     reader.check(progress, observe)
-}
-
-/// The errors with which a start would refuse the small files beside the log, the queues and the index.
-#[must_use]
-pub fn obstacles_to_start(reader: &StoreReader) -> Vec<StoreError> {
-    let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), &reader.root);
-    let errors = [
-        refuse_unfinished_restore(&*disk, root).err(),
-        EpochsContent::read(&*disk, root).err(),
-        DamageList::load(&disk, root).err(),
-    ];
-    errors.into_iter().flatten().collect()
 }
 
 /// Receives the records of the recovery scan. In a real recovery, the `Derived` implementation rebuilds the consume
