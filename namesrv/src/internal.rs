@@ -1,20 +1,17 @@
 //! The name server's internal API, for mini-MQ's other crates and tests. It may change in any release.
 //!
-//! `start` embeds a name server in another program. The other functions expose the election logic to the broker's
-//! simulation tests: name servers use Raft to elect the master of each broker set (a master and its slaves,
-//! its *members*), based on the brokers' heartbeats.
+//! `start` embeds a name server in another program, and `InMemory` in a simulation.
 
 use std::sync::Arc;
 
 use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
-use minimq_protocol::header::ReportMemberRequest;
 use minimq_protocol::internal::health::Deployment;
-use minimq_protocol::internal::member_health::{HealthSample, UnhealthyMembers};
 
 pub use crate::catalog::LocalCatalogs;
 pub use crate::consensus::peers::MAX_PEERS;
-pub use crate::consensus::{Ending, Greeting, GreetingError, greet};
+pub use crate::consensus::{Ending, Folder, Greeting, GreetingError, LogFile, Machine, greet};
+pub use crate::in_memory::InMemory;
 pub use crate::server::InNode;
 use crate::{NameServer, NamesrvConfig, OnUpdate, Running, StartError, consensus};
 
@@ -54,37 +51,4 @@ pub fn start(
     embedding: Embedding,
 ) -> Result<Running, StartError> {
     NameServer::start_embedded(config, embedding)
-}
-
-/// Whether the broker that has just sent `heartbeat` may take the role, master or slave, that the committed Raft state
-/// `set` assigns to it.
-#[must_use]
-pub fn may_take_role(
-    brokers: &consensus::Brokers,
-    heartbeat: &ReportMemberRequest<'_>,
-    set: &consensus::state::BrokerSet,
-) -> bool {
-    brokers.may_take_role(heartbeat, set)
-}
-
-/// Updates a broker's health from the sample in its heartbeat. Returns whether the broker is a slow master that must
-/// hand its role over to a slave.
-pub fn update_member_health(
-    brokers: &mut consensus::Brokers,
-    heartbeat: &ReportMemberRequest<'_>,
-    health_sample: HealthSample,
-    set: &consensus::state::BrokerSet,
-    now: i64,
-) -> bool {
-    brokers.update_health(heartbeat, health_sample, set, now)
-}
-
-/// The slow and the unreachable members of a broker set.
-#[must_use]
-pub fn unhealthy_members(
-    brokers: &consensus::Brokers,
-    set_name: &str,
-    now: i64,
-) -> UnhealthyMembers {
-    brokers.unhealthy_members(set_name, now)
 }

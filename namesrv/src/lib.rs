@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 
+mod blocking;
 mod catalog;
 mod command_line;
 #[doc(hidden)]
@@ -17,6 +18,7 @@ pub mod config;
 #[doc(hidden)]
 pub mod consensus;
 mod handler;
+mod in_memory;
 #[doc(hidden)]
 pub mod internal;
 #[doc(hidden)]

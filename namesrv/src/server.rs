@@ -22,8 +22,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+use crate::blocking::in_thread;
 use crate::config::NamesrvConfig;
-use crate::consensus::{self, Brokers, Consensus, Ending, LogError};
+use crate::consensus::{self, Brokers, Consensus, Ending, LogError, Machine};
 use crate::handler::{Handler, OnUpdate, State, follow_administrators};
 use crate::internal::Embedding;
 use crate::kv_config::KvConfig;
@@ -113,69 +114,8 @@ impl NameServer {
         config: Arc<Config<NamesrvConfig>>,
         embedding: Embedding,
     ) -> Result<Running, StartError> {
-        let Embedding {
-            on_update,
-            heartbeat_timeout_ms,
-            users,
-            node,
-            deployment,
-        } = embedding;
-        let set_size = node.as_ref().map(|node| node.set_size);
         let config_values = config.to_arc();
-        let max_kv_bytes =
-            usize::try_from(config_values.max_kv_config_size.0).unwrap_or(usize::MAX);
-        let kv = KvConfig::load(config_values.kv_config_path.clone(), max_kv_bytes)?;
-        let has_broker_users = users.is_some();
-        let access = if config_values.acl_enable || has_broker_users {
-            let settings = crate::handler::access_settings(&config_values);
-            Some(Arc::new(AccessControl::open_kinds(
-                settings,
-                config_values.acl_enable,
-                users,
-                Clock::system(),
-            )?))
-        } else {
-            None
-        };
-        let consensus = match config_values.peers()? {
-            Some((id, peers)) => {
-                let client = consensus::client(&config_values);
-                let client = client.map_err(|error| StartError::Listen(io::Error::other(error)))?;
-                Some(Consensus::open(
-                    id,
-                    peers,
-                    &config_values,
-                    client,
-                    Brokers::with_heartbeat_timeout(heartbeat_timeout_ms).with_set_size(set_size),
-                    access.is_some(),
-                )?)
-            }
-            None => None,
-        };
-        let registry = Registry::new(config_values.rules());
-        let state = Arc::new(State {
-            view: registry.view().clone(),
-            registry: Mutex::new(registry),
-            kv,
-            access,
-            has_broker_users,
-            deployment,
-            node_problems: node.map(|node| node.problems),
-            consensus,
-            proxies: Mutex::default(),
-            fingerprints: Default::default(),
-            master_addresses: Default::default(),
-            access_addresses: Default::default(),
-            open_sets: Default::default(),
-            order_lock: Mutex::default(),
-            broker_connections: DashMap::new(),
-            running_permits: Semaphore::new(config_values.max_slow_requests),
-            waiting_permits: Semaphore::new(config_values.max_waiting_requests),
-            started: Instant::now(),
-            stopping: AtomicBool::new(false),
-            on_update,
-            config,
-        });
+        let state = State::open(config, embedding, None)?;
         let server = ServerConfig {
             addrs: vec![config_values.listen_addr()?],
             limits: config_values.limits(),
@@ -204,9 +144,13 @@ impl NameServer {
             stop: CancellationToken::new(),
         };
         running.warn_about_acl_settings();
-        running.spawn_timers(&config_values);
-        if let Some(consensus) = &running.state.consensus {
-            tokio::spawn(consensus.clone().run(running.stop.clone()));
+        running.state.spawn_tasks(&running.stop);
+        if let Some(access) = &running.state.access {
+            tokio::spawn(
+                access
+                    .clone()
+                    .watch(ACL_RELOAD_INTERVAL, running.stop.clone()),
+            );
         }
         Ok(running)
     }
@@ -314,57 +258,128 @@ impl Running {
             );
         }
     }
+}
 
-    fn spawn_timers(&self, config_values: &NamesrvConfig) {
-        let period = Duration::from_millis(config_values.scan_not_active_broker_interval);
-        let state = self.state.clone();
-        self.spawn_periodic(FIRST_SCAN_DELAY.min(period), period, move || {
-            state.remove_silent_brokers()
-        });
-        let state = self.state.clone();
+fn real_machine(config: &NamesrvConfig) -> Result<Machine, StartError> {
+    let client =
+        consensus::client(config).map_err(|error| StartError::Listen(io::Error::other(error)))?;
+    Ok(Machine {
+        client,
+        folder: None,
+    })
+}
+
+impl State {
+    /// Reads the name server's files. Without a `simulated` machine, it uses the real disk and network.
+    pub(crate) fn open(
+        config: Arc<Config<NamesrvConfig>>,
+        embedding: Embedding,
+        simulated: Option<Machine>,
+    ) -> Result<Arc<Self>, StartError> {
+        let Embedding {
+            on_update,
+            heartbeat_timeout_ms,
+            users,
+            node,
+            deployment,
+        } = embedding;
+        let set_size = node.as_ref().map(|node| node.set_size);
+        let config_values = config.to_arc();
+        let max_kv_bytes =
+            usize::try_from(config_values.max_kv_config_size.0).unwrap_or(usize::MAX);
+        let kv = KvConfig::load(config_values.kv_config_path.clone(), max_kv_bytes)?;
+        let has_broker_users = users.is_some();
+        let access = if config_values.acl_enable || has_broker_users {
+            let settings = crate::handler::access_settings(&config_values);
+            Some(Arc::new(AccessControl::open_kinds(
+                settings,
+                config_values.acl_enable,
+                users,
+                Clock::system(),
+            )?))
+        } else {
+            None
+        };
+        let consensus = match config_values.peers()? {
+            Some((id, peers)) => {
+                let machine = match simulated {
+                    Some(machine) => machine,
+                    None => real_machine(&config_values)?,
+                };
+                Some(Consensus::open(
+                    id,
+                    peers,
+                    &config_values,
+                    machine,
+                    Brokers::with_heartbeat_timeout(heartbeat_timeout_ms).with_set_size(set_size),
+                    access.is_some(),
+                )?)
+            }
+            None => None,
+        };
+        let registry = Registry::new(config_values.rules());
+        Ok(Arc::new(Self {
+            view: registry.view().clone(),
+            registry: Mutex::new(registry),
+            kv,
+            access,
+            has_broker_users,
+            deployment,
+            node_problems: node.map(|node| node.problems),
+            consensus,
+            proxies: Mutex::default(),
+            fingerprints: Default::default(),
+            master_addresses: Default::default(),
+            access_addresses: Default::default(),
+            open_sets: Default::default(),
+            order_lock: Mutex::default(),
+            broker_connections: DashMap::new(),
+            running_permits: Semaphore::new(config_values.max_slow_requests),
+            waiting_permits: Semaphore::new(config_values.max_waiting_requests),
+            started: Instant::now(),
+            stopping: AtomicBool::new(false),
+            on_update,
+            config,
+        }))
+    }
+
+    /// Starts the periodic tasks, and the member of the Raft group.
+    pub(crate) fn spawn_tasks(self: &Arc<Self>, stop: &CancellationToken) {
+        let period = Duration::from_millis(self.config.get().scan_not_active_broker_interval);
         self.spawn_periodic(
-            KV_LOG_DELAY_AND_INTERVAL.0,
-            KV_LOG_DELAY_AND_INTERVAL.1,
-            move || state.kv.log(),
+            stop,
+            (FIRST_SCAN_DELAY.min(period), period),
+            Self::remove_silent_brokers,
         );
-        if self.state.consensus.is_some() {
-            let state = self.state.clone();
-            self.spawn_periodic(
-                ORDER_MIGRATION_INTERVAL,
-                ORDER_MIGRATION_INTERVAL,
-                move || state.migrate_orders_to_catalog(),
-            );
-        }
-        if let Some(access) = &self.state.access {
-            tokio::spawn(access.clone().watch(ACL_RELOAD_INTERVAL, self.stop.clone()));
-            let follows = follow_administrators(self.state.clone());
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(follows));
+        self.spawn_periodic(stop, KV_LOG_DELAY_AND_INTERVAL, |state| state.kv.log());
+        let follows = follow_administrators(self.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(follows));
+        if let Some(consensus) = &self.consensus {
+            let times = (ORDER_MIGRATION_INTERVAL, ORDER_MIGRATION_INTERVAL);
+            self.spawn_periodic(stop, times, Self::migrate_orders_to_catalog);
+            tokio::spawn(consensus.clone().run(stop.clone()));
         }
     }
 
     /// Runs `work` regularly on a thread that may block, until the server stops.
     fn spawn_periodic(
-        &self,
-        initial_delay: Duration,
-        period: Duration,
-        work: impl Fn() + Send + Sync + 'static,
+        self: &Arc<Self>,
+        stop: &CancellationToken,
+        (initial_delay, period): (Duration, Duration),
+        work: fn(&Self),
     ) {
-        let stop = self.stop.clone();
-        let work = Arc::new(work);
-        tokio::spawn(async move {
+        let state = self.clone();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             let mut ticks = tokio::time::interval_at(Instant::now() + initial_delay, period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    _ = ticks.tick() => {}
-                }
-                let work = work.clone();
-                if tokio::task::spawn_blocking(move || work()).await.is_err() {
+                ticks.tick().await;
+                let state = state.clone();
+                if in_thread(move || work(&state)).await.is_err() {
                     tracing::error!("a regular task failed; it will run again at its next time");
                 }
             }
-        });
+        }));
     }
 }
 

@@ -2,12 +2,12 @@
 //! them: crashes, power cuts, partitions, full disks, corruption and clock skew. A fault does nothing when its
 //! precondition does not hold.
 //!
-//! A *host* is one simulated broker machine, identified by its index in the set. A *node* is an endpoint of the
-//! simulated network; `NAME_SERVERS`, which follows the broker nodes, stands for all name servers. The *audit* is a
+//! A *host* is one simulated broker machine, identified by its index in the set. The *audit* is a
 //! checker that reads the confirmed log as it grows, and the *model* holds what clients may expect.
 
 use fastrand::Rng;
 use minimq_archive::Condition;
+use minimq_protocol::header::ElectMemberRequest;
 use minimq_store::io::Disk;
 
 use crate::ha::epochs_of;
@@ -23,8 +23,9 @@ use super::{actors, archive, now_ms};
 pub(super) type Fault = fn(&mut SimulatedSet);
 
 /// The faults to choose from. A repeated entry is chosen more often.
-pub(super) const ALL: [Fault; 11] = [
+pub(super) const ALL: [Fault; 12] = [
     kill,
+    crash_name_server,
     cut_power,
     partition_network,
     hand_over,
@@ -38,8 +39,9 @@ pub(super) const ALL: [Fault; 11] = [
 ];
 
 /// The faults that affect neither clocks nor the filter server.
-pub(super) const BROKER_FAULTS: [Fault; 8] = [
+pub(super) const BROKER_FAULTS: [Fault; 9] = [
     kill,
+    crash_name_server,
     cut_power,
     partition_network,
     hand_over,
@@ -117,7 +119,8 @@ impl SimulatedSet {
         };
         self.scenario.topology == Topology::Elected
             && in_sync == self.hosts.len() - 1
-            && self.network.get().elected_set().in_sync.len() == self.hosts.len()
+            && self.committed().in_sync.len() == self.hosts.len()
+            && self.network.get().all_name_servers_vote()
             && self.network.get().is_fully_connected()
             && self.hosts.iter().all(is_intact)
     }
@@ -127,6 +130,23 @@ pub(super) fn kill(set: &mut SimulatedSet) {
     if let Some(host) = set.pick_victim() {
         set.log_event(format!("{host} is killed"));
         set.hosts[host].kill();
+    }
+}
+
+/// Kills a name server that has its own machine, or cuts its power. Half of the time it is the leader.
+fn crash_name_server(set: &mut SimulatedSet) {
+    if set.network.get().has_whole_nodes {
+        return;
+    }
+    let any = set.rng.usize(NAME_SERVERS);
+    let leader = set.network.get().leader().filter(|_| set.rng.bool());
+    let endpoint = leader.unwrap_or(any);
+    set.log_event(format!("the name server {endpoint} crashes"));
+    let mut server = set.name_servers.servers[endpoint - NAME_SERVERS.start].get();
+    if set.rng.bool() {
+        server.kill();
+    } else {
+        server.cut_power(&mut set.rng.fork());
     }
 }
 
@@ -163,7 +183,8 @@ pub(super) fn partition_network(set: &mut SimulatedSet) {
         return;
     };
     let node = set.scenario.first_node + host;
-    for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
+    let others = set.network.get().other_machines(node);
+    for other in others {
         if set.rng.bool() {
             set.log_event(format!("{host} is apart from node {other}"));
             set.network.get().partition(node, other);
@@ -179,7 +200,8 @@ fn isolate_master(set: &mut SimulatedSet) {
     };
     set.log_event(format!("the master {host} is cut off from all servers"));
     let node = set.hosts[host].node();
-    for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
+    let others = set.network.get().other_machines(node);
+    for other in others {
         set.network.get().partition(node, other);
     }
     set.heals_after_ms = now_ms() + set.rng.i64(2_000..7_000);
@@ -192,8 +214,8 @@ fn suspect_master(set: &mut SimulatedSet) {
     };
     set.log_event(format!("the master {host} is suspected"));
     let node = set.hosts[host].node();
-    set.network.get().partition(node, NAME_SERVERS);
-    set.network.get().close_heartbeat_connection(node);
+    NAME_SERVERS.for_each(|server| set.network.get().block(node, server));
+    set.network.get().reset_wires_of(node);
 }
 
 fn stall(set: &mut SimulatedSet) {
@@ -210,8 +232,12 @@ pub(super) fn hand_over(set: &mut SimulatedSet) {
         return;
     }
     set.log_event("the master is to hand over".to_owned());
-    let mut network = set.network.get();
-    network.handover_epoch = Some(network.elected_set().epoch);
+    set.handover_epoch = Some(set.committed().epoch);
+    set.name_servers.request_election(&ElectMemberRequest {
+        broker_name: set.scenario.name,
+        broker_id: None,
+        force: false,
+    });
 }
 
 /// Runs retention on most hosts, as if all messages had expired.
@@ -395,6 +421,13 @@ fn heal_random_fault(set: &mut SimulatedSet) {
             set.network.get().heal();
         }
         65..68 => set.model.get().is_filter_server_down = false,
+        68..78 if !set.network.get().has_whole_nodes => {
+            set.rng
+                .choice(&set.name_servers.servers)
+                .unwrap()
+                .get()
+                .start();
+        }
         _ => {}
     }
 }
@@ -447,7 +480,7 @@ pub(super) fn replace_master(world: &mut World, index: usize) {
     set.hosts[host].replace_with_empty_machine();
     set.hosts[host].start();
     world.poll_until_done(index, lacks_copy);
-    let epoch_of = |world: &World| world.sets[index].network.get().elected_set().epoch;
+    let epoch_of = |world: &World| world.sets[index].committed().epoch;
     let epoch = epoch_of(world);
     hand_over(&mut world.sets[index]);
     world.poll_until_done(index, |world| {
@@ -461,6 +494,7 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
     set.log_event("all faults end".to_owned());
     set.archive.get().objects.set(Condition::Working);
     set.network.get().heal();
+    set.name_servers.start_all();
     set.model.get().is_filter_server_down = false;
     for host in &mut set.hosts {
         host.set_capacity(None);
@@ -475,11 +509,12 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
 /// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects the member
 /// with the most complete log.
 pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
-    let committed = set.network.get().elected_set();
+    let committed = set.committed();
     // Epoch 0 means that the first election is still to come.
     if set.scenario.topology != Topology::Elected
         || committed.epoch == 0
         || !committed.in_sync.is_empty()
+        || !set.hosts.iter().all(Host::is_up)
     {
         return;
     }
@@ -496,7 +531,11 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     };
     let best = set.hosts.iter().max_by_key(last_epoch_and_end).unwrap().id;
     set.log_event(format!("an operator elects {best}"));
-    set.network.get().force_election(best as i64);
+    set.name_servers.request_election(&ElectMemberRequest {
+        broker_name: set.scenario.name,
+        broker_id: Some(best as i64),
+        force: true,
+    });
 }
 
 /// A slave that has lost its epochs cannot prove that its log is of this set if the master has deleted all that they had

@@ -35,10 +35,11 @@ use super::archive::ArchiveAudit;
 use super::corruption::{RecordAtRisk, open_as_advised};
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
+use super::name_servers::{self, NameServer};
 use super::network::{Network, Node, SimulatedPeers, client_at};
 use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Scenario, Topology};
 use super::sickness::SyncLatency;
-use super::{Shared, catalog_server, now_ms};
+use super::{Shared, now_ms};
 
 /// The origin of the simulated wall clocks, in the year 2096. The simulated disk dates files by the real clock, so
 /// retention considers every file expired.
@@ -56,7 +57,6 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
     ("enablePropertyFilter", "true"),
     // Otherwise every new group would read a queue from its beginning, as long as the whole queue is in memory.
     ("accessMessageInMemoryMaxRatio", "0"),
-    ("namesrvAddr", catalog_server::ADDRESS),
     ("haMaxTimeSlaveNotCatchup", "3000"),
     ("mappedFileSizeConsumeQueue", "800"),
     ("maxHashSlotNum", "16"),
@@ -79,8 +79,11 @@ pub(super) struct Host {
     /// A real folder for the files in `config/`, which bypass the simulated disk.
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
-    /// An earlier state of `disk`, to which a fault may roll back.
-    pub(super) disk_snapshot: Option<SimulatedDisk>,
+    /// The name server on this machine, if it is a whole node. Every fault of the machine hits it too, except a full
+    /// disk: the limits here are smaller than the slack of the Raft log.
+    pub(super) name_server: Option<Shared<NameServer>>,
+    /// An earlier state of the machine, to which a fault may roll back.
+    snapshot: Option<Snapshot>,
     /// Whether a fault currently limits the disk's capacity.
     pub(super) has_small_disk: bool,
     /// Whether a fault has hit the file `epochs` or `checkpoint` of this disk.
@@ -98,6 +101,11 @@ pub(super) struct Host {
     process: Option<Process>,
 }
 
+struct Snapshot {
+    broker: SimulatedDisk,
+    name_server: Option<SimulatedDisk>,
+}
+
 struct Process {
     /// Declared first, so that the tasks are dropped before the broker.
     runtime: Runtime,
@@ -111,6 +119,8 @@ pub(super) fn paused_runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
+        // Tasks that were woken from outside come first. By default, their turn depends on the count of earlier polls.
+        .global_queue_interval(1)
         .build()
         .unwrap()
 }
@@ -130,7 +140,8 @@ impl Host {
             model,
             scenario,
             archive,
-            disk_snapshot: None,
+            name_server: None,
+            snapshot: None,
             has_small_disk: false,
             may_have_lost_epochs: false,
             syncs: SyncLatency::default(),
@@ -244,12 +255,14 @@ impl Host {
         for (key, value) in COMMON_SETTINGS {
             sources.set_key(key, value);
         }
+        sources.set_key("namesrvAddr", &name_servers::addresses().join(";"));
         self.apply_scenario_settings(&mut sources);
         // Only broker 1 checks open transactions often. On the others, an uncommitted message is still in its original
         // log file when retention wants to delete that file, so both cases are covered.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
         sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
+        sources.set_key("listenPort", &self.node().to_string());
         sources.set_key("brokerId", &self.id.to_string());
         sources.set_key("mappedFileSizeCommitLog", &LOG_FILE_SIZE.to_string());
         sources.set_key("storePathRootDir", self.root().to_str().unwrap());
@@ -268,7 +281,6 @@ impl Host {
     fn peers(&self) -> SimulatedPeers {
         SimulatedPeers {
             local_node: self.node(),
-            scenario: self.scenario,
             remote: RemotePeers(client_at(self.node(), &self.network)),
             network: self.network.clone(),
         }
@@ -310,6 +322,8 @@ impl Host {
     pub(super) fn start(&mut self) {
         self.model.get().log_event(format!("{} starts", self.id));
         self.start_count += 1;
+        self.network.get().plug_in(self.node());
+        self.with_name_server(NameServer::start);
         let runtime = paused_runtime();
         let entered = runtime.enter();
         // Open the store, and assemble the broker with simulated peers, producers and filter server.
@@ -384,6 +398,9 @@ impl Host {
     /// Runs the broker for one tick. With `checkpoint`, the store also flushes everything to its disk.
     pub(super) fn tick(&mut self, tick: Duration, checkpoint: bool) {
         self.time.advance(tick);
+        self.with_name_server(|server| {
+            server.set_condition(self.syncs.current_delay(), self.stall.is_some())
+        });
         let Some(Process {
             runtime,
             broker,
@@ -453,6 +470,10 @@ impl Host {
         self.disk.set_capacity(bytes);
     }
 
+    fn with_name_server<T>(&self, action: impl FnOnce(&mut NameServer) -> T) -> Option<T> {
+        Some(action(&mut self.name_server.as_ref()?.get()))
+    }
+
     fn end_process(&mut self) {
         let node = self.network.get().nodes[self.node()].take();
         node.into_iter().for_each(Node::close);
@@ -470,21 +491,43 @@ impl Host {
 
     /// Kills the process. All written data survives, and the name servers see the connection close.
     pub(super) fn kill(&mut self) {
-        self.network.get().close_heartbeat_connection(self.node());
+        self.with_name_server(NameServer::kill);
         self.disk = internal::disk_after_kill(&self.disk);
         self.end_process();
     }
 
     /// Simulates a power cut. A random part of the unsynced data survives.
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
+        self.network.get().unplug(self.node());
+        self.with_name_server(|server| server.cut_power(rng));
         self.disk = self.disk.cut(|| rng.bool());
         self.end_process();
     }
 
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    pub(super) fn take_snapshot(&mut self) {
+        self.snapshot = Some(Snapshot {
+            broker: internal::disk_after_kill(&self.disk),
+            name_server: self.with_name_server(|server| server.snapshot()),
+        });
+    }
+
+    /// Kills the process, and restores the machine from its snapshot.
+    pub(super) fn roll_back(&mut self) {
+        self.kill();
+        let snapshot = self.snapshot.take().unwrap();
+        self.disk = snapshot.broker;
+        self.with_name_server(|server| server.restore(snapshot.name_server.unwrap()));
+    }
+
     pub(super) fn replace_with_empty_machine(&mut self) {
+        self.with_name_server(NameServer::wipe);
         self.end_process();
         self.disk = internal::disk_without_threads();
-        self.disk_snapshot = None;
+        self.snapshot = None;
         self.may_have_lost_epochs = false;
         self.folder = minimq_testkit::folder_in_memory();
     }

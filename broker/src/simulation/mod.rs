@@ -1,13 +1,13 @@
-//! Deterministic simulation tests: complete brokers run in one thread, under a random workload and random faults that a
-//! seed determines. Transport, handlers, services, metadata, store, role changes and replication are the real code.
-//! Clocks, disks, the network, the name servers' consensus and catalog (cluster-wide settings), and filter modules are
-//! simulated.
+//! Deterministic simulation tests: complete brokers and name servers run in one thread, under a random workload and
+//! random faults that a seed determines. Transport, handlers, services, metadata, store, role changes, replication and
+//! Raft are the real code. Clocks, disks, the network and filter modules are simulated.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `scenario` | the configuration that a seed chooses |
 //! | `world`, `set`, `host` | the main loop, one broker set (a master and its slaves), and one machine |
-//! | `network`, `catalog_server`, `filter_server` | the simulated network and servers |
+//! | `name_servers` | the three name servers |
+//! | `network`, `filter_server` | the simulated network and filter server |
 //! | `actors`, `client` | the simulated clients and operators, and their connections |
 //! | `faults`, `corruption` | fault injection |
 //! | `model` | the expected state, derived from the actors' requests and answers |
@@ -21,13 +21,12 @@
 //! | `lone_store` | a separate test of corruption in a store without replicas |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
-//! prints what the brokers log.
+//! prints what the servers log.
 
 mod actors;
 mod ageing;
 mod archive;
 mod audit;
-mod catalog_server;
 mod client;
 mod cluster;
 mod corruption;
@@ -38,6 +37,7 @@ mod journal_records;
 mod lone_store;
 mod low_watermarks;
 mod model;
+mod name_servers;
 mod network;
 mod outdated_slaves;
 mod overlap;
@@ -51,6 +51,10 @@ mod world;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::sync::{Arc, Once};
+
+use tracing::Level;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::SubscriberExt;
 
 use crate::base::time::boot_time;
 
@@ -116,7 +120,11 @@ fn run(seed: u64, test: SimulationTest) -> Vec<String> {
     let thread = std::thread::spawn(move || {
         let shows_log = std::env::var_os("MINIMQ_BROKER_LOG").is_some();
         let log = tracing_subscriber::fmt().with_test_writer().without_time();
-        let _logging = shows_log.then(|| tracing::subscriber::set_default(log.finish()));
+        let without_openraft = Targets::new()
+            .with_default(Level::INFO)
+            .with_target("openraft", LevelFilter::OFF);
+        let _logging = shows_log
+            .then(|| tracing::subscriber::set_default(log.finish().with(without_openraft)));
         let outcome = std::panic::catch_unwind(|| test(World::new(seed)));
         (outcome, HISTORY.take())
     });
@@ -240,9 +248,9 @@ fn seeds_with_rare_crossings_pass() {
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn a_seed_repeats_exactly() {
-    let tests = [World::run as SimulationTest, cluster::run];
+    let tests = [World::run as SimulationTest, cluster::run, overlap::run];
     for (seed, test) in seeds()
-        .take(6)
+        .take(4)
         .flat_map(|seed| tests.map(|test| (seed, test)))
     {
         let history = run(seed, test);

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use super::model::{PULL_GROUP, RECREATED_TOPIC};
 use super::scenario::Scenario;
 use super::world::World;
-use super::{actors, log_event, run};
+use super::{actors, run};
 
 const MASTER: usize = 0;
 const SLAVE: usize = 2;
@@ -23,8 +23,7 @@ impl Fixture {
             initial_queues: 1,
             ..Scenario::three_nodes(&mut world.rng)
         };
-        log_event(format_args!("{scenario:?}"));
-        world.add_set(scenario);
+        world.start_cluster(&[scenario]);
         world.finish_set_up(0);
         let mut fixture = Self(world);
         fixture.send();

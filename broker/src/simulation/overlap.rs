@@ -27,8 +27,7 @@ const FAULTS: [Fault; 7] = [
 
 pub(super) fn run(mut world: World) {
     let scenario = Scenario::three_nodes(&mut world.rng);
-    log_event(format_args!("{scenario:?}"));
-    world.add_set(scenario);
+    world.start_cluster(&[scenario]);
     world.finish_set_up(0);
     let actors = actors::choose(&mut world.rng);
     let mut faults = [&FAULTS[..], &sickness::FAULTS].concat();
@@ -75,14 +74,14 @@ fn go_on_without_one(world: &mut World) {
 
 /// Whether members of the in-sync set are running, but a power cut has left none of them sure of the end of its log.
 fn only_doubtful_logs_are_in_sync(set: &SimulatedSet) -> bool {
-    let in_sync = set.network.get().elected_set().in_sync;
+    let in_sync = set.committed().in_sync;
     let hosts = in_sync.iter().map(|id| &set.hosts[*id as usize]);
     let mut running = hosts.filter(|host| host.is_up()).peekable();
     running.peek().is_some() && !running.any(Host::is_log_intact)
 }
 
 fn elected(set: &SimulatedSet) -> Option<usize> {
-    let master = set.network.get().elected_set().master;
+    let master = set.committed().master;
     master.map(|id| id as usize)
 }
 

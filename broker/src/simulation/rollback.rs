@@ -2,8 +2,6 @@
 //! old disk snapshot. The restored store is consistent, so its broker cannot tell that the data is stale. Even so, no
 //! message that was acknowledged to a producer may be lost.
 
-use minimq_store::internal::disk_after_kill;
-
 use super::faults::{self, Fault};
 use super::set::SimulatedSet;
 use super::world::World;
@@ -23,7 +21,7 @@ pub(super) fn run(mut world: World) {
 /// host that has none.
 fn roll_back(set: &mut SimulatedSet) {
     if let Some(id) = set.pick_victim().filter(|_| set.has_three_copies())
-        && let Some(snapshot) = set.hosts[id].disk_snapshot.take()
+        && set.hosts[id].has_snapshot()
     {
         // Sometimes kill all brokers, so that no other broker can become master before the restored host returns. This
         // is skipped while another fault limits the capacity of a disk.
@@ -35,19 +33,14 @@ fn roll_back(set: &mut SimulatedSet) {
             }
             set.log_event("all are killed".to_owned());
         }
-        set.hosts[id].kill();
-        set.hosts[id].disk = snapshot;
+        set.hosts[id].roll_back();
         // `model.master` is the host that the simulated clients regard as master. Clear it if it is this host, which
         // restarts at once as a slave with stale metadata.
         set.model.get().master.take_if(|master| *master == id);
         set.log_event(format!("{id} is killed, and its disk is rolled back"));
         set.hosts[id].start();
     }
-    for host in set
-        .hosts
-        .iter_mut()
-        .filter(|host| host.disk_snapshot.is_none())
-    {
-        host.disk_snapshot = Some(disk_after_kill(&host.disk));
+    for host in set.hosts.iter_mut().filter(|host| !host.has_snapshot()) {
+        host.take_snapshot();
     }
 }

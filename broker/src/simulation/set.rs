@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use fastrand::Rng;
+use minimq_namesrv::consensus::state::BrokerSet;
 
 use crate::services::Broker;
 
@@ -13,6 +14,7 @@ use super::archive::ArchiveAudit;
 use super::audit::Audit;
 use super::host::Host;
 use super::model::Model;
+use super::name_servers::NameServerGroup;
 use super::network::Network;
 use super::scenario::{Scenario, Topology};
 use super::{Shared, now_ms, tables};
@@ -28,6 +30,9 @@ pub(super) struct SimulatedSet {
     pub(super) rng: Rng,
     pub(super) hosts: Vec<Host>,
     pub(super) network: Shared<Network>,
+    pub(super) name_servers: NameServerGroup,
+    /// The epoch whose master was last asked to hand over its role.
+    pub(super) handover_epoch: Option<i64>,
     pub(super) model: Shared<Model>,
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
@@ -39,18 +44,29 @@ pub(super) struct SimulatedSet {
 }
 
 impl SimulatedSet {
-    pub(super) fn start(scenario: Scenario, network: &Shared<Network>, rng: Rng) -> Self {
-        network.get().scenarios.push(scenario);
+    pub(super) fn start(
+        scenario: Scenario,
+        network: &Shared<Network>,
+        name_servers: &NameServerGroup,
+        rng: Rng,
+    ) -> Self {
         let model = Shared::new(Model::new(scenario));
         let archive = Shared::new(ArchiveAudit::new(&scenario));
         let host = |id| Host::new(id, network.clone(), model.clone(), archive.clone());
         let mut hosts = Vec::from_iter((0..scenario.topology.members()).map(host));
+        if network.get().has_whole_nodes {
+            for (host, server) in hosts.iter_mut().zip(&name_servers.servers) {
+                host.name_server = Some(server.clone());
+            }
+        }
         hosts.iter_mut().for_each(Host::start);
         Self {
             scenario,
             rng,
             hosts,
             network: network.clone(),
+            name_servers: name_servers.clone(),
+            handover_epoch: None,
             model,
             audit: Audit::default(),
             archive,
@@ -64,13 +80,18 @@ impl SimulatedSet {
         self.hosts.iter().position(Host::accepts_writes)
     }
 
+    /// The roles that the name servers have committed for this set.
+    pub(super) fn committed(&self) -> BrokerSet {
+        self.name_servers.committed(self.scenario.name)
+    }
+
     /// The running master that the name servers have elected. It may not accept writes yet, but can already confirm its
     /// predecessor's records.
     fn elected_master(&self) -> Option<&Host> {
         if self.scenario.topology != Topology::Elected {
             return None;
         }
-        let id = self.network.get().elected_set().master?;
+        let id = self.committed().master?;
         let host = self.hosts.get(id as usize)?;
         (host.is_up() && !host.broker().config.get().is_slave()).then_some(host)
     }

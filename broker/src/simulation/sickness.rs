@@ -12,7 +12,7 @@ use minimq_store::internal::{RunningSync, sync_monitor, time_out_flush_waiters};
 use crate::base::boot_time;
 
 use super::faults::Fault;
-use super::network::NAME_SERVERS;
+use super::network::BROKERS;
 use super::now_ms;
 use super::set::SimulatedSet;
 use super::world::World;
@@ -61,7 +61,7 @@ impl SyncLatency {
         (self.pattern, self.delay, self.until_ms) = (pattern, delay, now_ms() + for_ms);
     }
 
-    fn current_delay(&self) -> Duration {
+    pub(super) fn current_delay(&self) -> Duration {
         let is_affected = match self.pattern {
             Pattern::All => true,
             Pattern::AllButEvery(count) => !self.finished_count.is_multiple_of(count),
@@ -178,8 +178,7 @@ fn block_ports(set: &mut SimulatedSet) {
 
 fn block_ports_of(set: &SimulatedSet, host: usize) {
     let node = set.hosts[host].node();
-    // Brokers have the network node ids below `NAME_SERVERS`.
-    for other in (0..NAME_SERVERS).filter(|other| *other != node) {
+    for other in BROKERS.filter(|other| *other != node) {
         set.network.get().block(other, node);
     }
 }

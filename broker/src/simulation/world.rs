@@ -15,10 +15,10 @@ use tokio::task::JoinHandle;
 use crate::base::time::{SIMULATED, boot_time};
 
 use super::actors::{self, Actor};
-use super::catalog_server::publish_empty;
 use super::client::Client;
 use super::faults::Fault;
 use super::host::paused_runtime;
+use super::name_servers::NameServerGroup;
 use super::network::{self, Network};
 use super::scenario::{Access, Scenario, Topology};
 use super::set::SimulatedSet;
@@ -38,6 +38,7 @@ pub(super) struct World {
     pub(super) runtime: Runtime,
     connection_pool: minimq_remoting::Client,
     pub(super) network: Shared<Network>,
+    pub(super) name_servers: NameServerGroup,
     pub(super) sets: Vec<SimulatedSet>,
     pub(super) tick_length: Duration,
 }
@@ -49,10 +50,11 @@ impl World {
         SIMULATED.set(Some(Duration::from_secs(100)));
         let network = Shared::new(Network::default());
         let runtime = paused_runtime();
-        network.get().leader.runtime = Some(runtime.handle().clone());
+        let handle = runtime.handle().clone();
+        let _entered = handle.enter();
         Self {
-            connection_pool: runtime
-                .block_on(async { network::client_at(network::CLIENTS, &network) }),
+            name_servers: NameServerGroup::new(&network),
+            connection_pool: network::actors_client(&network),
             rng: Rng::with_seed(seed).fork(),
             runtime,
             network,
@@ -94,14 +96,7 @@ impl World {
     /// Starts a set for each scenario, runs a random subset of the actors and faults, heals the faults, and checks each
     /// set.
     fn run_workload_with_faults(&mut self, scenarios: Vec<Scenario>, extra_faults: &[Fault]) {
-        log_event(format_args!("{scenarios:?}"));
-        // The catalog is the cluster-wide metadata on the name servers. New sets join an empty one by themselves.
-        if scenarios.iter().any(|scenario| scenario.has_catalog) {
-            self.runtime.block_on(publish_empty(&self.network));
-        }
-        for scenario in scenarios {
-            self.add_set(scenario);
-        }
+        self.start_cluster(&scenarios);
         // Wait until the last set has a master (`poll_until_done` does that before calling the closure). Otherwise its
         // first election would take up most of the workload phase.
         self.poll_until_done(self.sets.len() - 1, |_| None);
@@ -140,10 +135,38 @@ impl World {
         }
     }
 
+    /// Starts the name servers for a run with these sets, and waits until they have a leader.
+    pub(super) fn start_name_servers(&mut self, scenarios: &[Scenario]) {
+        log_event(format_args!("{scenarios:?}"));
+        self.network.get().has_whole_nodes =
+            matches!(scenarios, [only] if only.topology == Topology::Elected);
+        self.name_servers.start_all();
+        let deadline_ms = now_ms() + MAX_QUIET_MS;
+        while !self.network.get().all_name_servers_vote() {
+            assert!(now_ms() < deadline_ms, "the name servers never agree");
+            self.tick();
+        }
+    }
+
+    /// Starts the name servers and the sets.
+    pub(super) fn start_cluster(&mut self, scenarios: &[Scenario]) {
+        self.start_name_servers(scenarios);
+        if scenarios.iter().any(|scenario| scenario.has_catalog) {
+            let publishing = self
+                .runtime
+                .spawn(self.name_servers.publish_empty_catalog());
+            self.tick_until_finished(publishing).unwrap();
+        }
+        scenarios
+            .iter()
+            .for_each(|scenario| self.add_set(*scenario));
+    }
+
     pub(super) fn add_set(&mut self, scenario: Scenario) {
         self.sets.push(SimulatedSet::start(
             scenario,
             &self.network,
+            &self.name_servers,
             self.rng.fork(),
         ));
     }
@@ -240,13 +263,13 @@ impl World {
         task.now_or_never()?.ok()
     }
 
-    /// Advances the simulation by one tick: runs the actors, the name servers' elections, and then the brokers.
+    /// Advances the simulation by one tick: runs the actors, the name servers, and then the brokers.
     pub(super) fn tick(&mut self) {
         let tick = self.tick_length;
         self.runtime
             .block_on(async { tokio::time::sleep(tick).await });
         SIMULATED.set(Some(boot_time() + tick));
-        self.network.get().step_elections(&mut self.rng);
+        self.name_servers.tick(tick);
         self.sets.iter_mut().for_each(|set| set.tick(tick));
         if HAS_PANICKED.get() {
             std::panic::resume_unwind(Box::new("a task has panicked"));

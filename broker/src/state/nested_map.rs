@@ -69,6 +69,14 @@ impl<V: Clone> NestedMap<V> {
         }
     }
 
+    /// Removes one value of an outer name, or all of its values if `inner` is `None`.
+    pub(super) fn remove_one_or_all(&self, outer: &str, inner: Option<&str>) {
+        match inner {
+            Some(inner) => self.remove(outer, inner),
+            None => self.remove_outer(outer),
+        }
+    }
+
     pub(super) fn remove_outer(&self, outer: &str) {
         self.0.write().remove(outer);
     }

@@ -38,10 +38,7 @@ impl Seeks {
 
     /// Removes the group's seeks in `topic`, or all of its seeks if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
-        match topic {
-            Some(topic) => self.0.remove(group, topic),
-            None => self.0.remove_outer(group),
-        }
+        self.0.remove_one_or_all(group, topic);
     }
 
     pub(super) fn remove_topic(&self, topic: &str) {

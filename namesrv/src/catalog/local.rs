@@ -1,4 +1,4 @@
-//! An in-memory stand-in for the name servers' catalog service, for simulations and tests. A catalog holds the shared
+//! An in-memory stand-in for the name servers' catalog service, for tests. A catalog holds the shared
 //! settings of one cluster. Real name servers replicate catalogs with Raft; this stand-in is always the leader, and
 //! applies each command at once.
 

@@ -11,6 +11,7 @@ use minimq_protocol::internal::catalog::map::{
 use tokio::sync::{Mutex, watch};
 
 use super::state::{Catalog, Catalogs};
+use crate::blocking::in_thread;
 
 /// An answer whose values exceed this size is encoded on a blocking thread.
 const MAX_INLINE_BYTES: usize = 64 << 10;
@@ -131,6 +132,6 @@ async fn to_wire(update: Update) -> Result<Bytes, Refusal> {
     if bytes <= MAX_INLINE_BYTES {
         return Ok(update.to_wire().into());
     }
-    let encoded = tokio::task::spawn_blocking(move || update.to_wire().into()).await;
+    let encoded = in_thread(move || update.to_wire().into()).await;
     encoded.map_err(|error| Refusal::new(Reason::Busy, error.to_string()))
 }

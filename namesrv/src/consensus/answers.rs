@@ -37,6 +37,7 @@ use super::network::{CONFIRMED_FIELD, Hello, step};
 use super::peers::ServerId;
 use super::renewal::RejoinReason;
 use super::state::BrokerSet;
+use crate::blocking::in_thread;
 
 /// Maximum size of a request other than a snapshot, bytes.
 const MAX_BODY: usize = 4 << 20;
@@ -336,7 +337,7 @@ impl Consensus {
             }
             step::SNAPSHOT => {
                 let body = request.body.clone();
-                let decoding = tokio::task::spawn_blocking(move || serde_json::from_slice(&body));
+                let decoding = in_thread(move || serde_json::from_slice(&body));
                 let (vote, meta, snapshot) = decoding.await??;
                 let snapshot = Snapshot { meta, snapshot };
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
@@ -376,7 +377,7 @@ impl Consensus {
             has_orders: self.applied_catalogs().orders().next().is_some(),
             checks_access: self.catalog_server.checks_access,
             member: Some(self.raft_id),
-            leads: self.leader() == Some(self.id),
+            leads: self.leads(),
             membership_index: membership.and_then(|membership| membership.log_id().index()),
             time_ms: Some(Clock::system().now_ms()),
         }
@@ -395,6 +396,10 @@ impl Consensus {
             .current_leader
             .filter(|_| works)
             .map(ServerId::from_raft_id)
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.leader() == Some(self.id)
     }
 
     /// Whether the heartbeats show a master election that this name server has missed because its disk hangs. In that

@@ -74,6 +74,7 @@ impl Consensus {
             // cancelled when the server stops or the client disconnects.
             let responder = if is_read { responder.held() } else { responder };
             let answer = tokio::select! {
+                biased;
                 answer = consensus.catalog_server.answer(&*consensus, &request) => answer,
                 () = consensus.stopped.cancelled(), if is_read => consensus.no_leader_refusal().to_answer(&request),
                 _ = responder.connection().closed(), if is_read => return,
@@ -155,7 +156,7 @@ impl Consensus {
         let raft = self.started_raft()?;
         // Retry, because a follower that is busy with an fsync misses a heartbeat.
         while raft.ensure_linearizable().await.is_err() {
-            if self.leader() != Some(self.id) {
+            if !self.leads() {
                 return Err(self.no_leader_refusal());
             }
             tokio::time::sleep(CONFIRM_BACKOFF).await;

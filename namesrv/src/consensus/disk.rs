@@ -1,13 +1,14 @@
-//! File system access for a name server's Raft log, behind traits so that tests can simulate a power failure.
+//! File system access for a name server's Raft log, behind traits so that tests can simulate a disk.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 
 /// A folder that one process uses at a time.
-pub(super) trait Folder: Debug + Send + Sync {
+pub trait Folder: Debug + Send + Sync {
     /// Opens a file for reading and writing; makes it if it is missing.
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
 
@@ -22,10 +23,15 @@ pub(super) trait Folder: Debug + Send + Sync {
 
     /// Releases the folder's lock.
     fn unlock(&self) {}
+
+    /// Completes when a sync may begin. A simulated disk cannot block a thread, so it is slow by delaying this.
+    fn before_sync(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::ready(()))
+    }
 }
 
 /// An open file in a `Folder`.
-pub(super) trait LogFile: Debug + Send + Sync {
+pub trait LogFile: Debug + Send + Sync {
     /// The whole content.
     fn read(&self) -> io::Result<Vec<u8>>;
 

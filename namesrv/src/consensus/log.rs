@@ -14,18 +14,21 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::SnapshotMeta;
 use openraft::{Entry, LogId, Vote};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::disk::{Folder, LogFile};
 use super::disk_space::{DiskSpace, FileState};
 use super::payload::{CommittedState, catalog_command};
 use super::peers::ServerId;
 use super::{ServerIdentity, Types};
+use crate::blocking::in_thread;
 
 const FILE_NAME: &str = "log";
 const TEMP_NAME: &str = "log.next";
@@ -205,14 +208,30 @@ pub(super) struct Log {
     content: Mutex<Content>,
     writer: Mutex<Writer>,
     sync_time: Mutex<Duration>,
-    /// When the last write began.
-    write_start: Mutex<Instant>,
+    /// When each write in flight began.
+    write_starts: Mutex<Vec<Instant>>,
+    folder: Arc<dyn Folder>,
     pub(super) disk_space: DiskSpace,
+}
+
+/// Keeps an entry in `Log::write_starts`.
+struct WriteInFlight<'a> {
+    log: &'a Log,
+    start: Instant,
+}
+
+impl Drop for WriteInFlight<'_> {
+    fn drop(&mut self) {
+        let mut starts = self.log.write_starts.lock();
+        if let Some(index) = starts.iter().position(|start| *start == self.start) {
+            starts.remove(index);
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Writer {
-    folder: Box<dyn Folder>,
+    folder: Arc<dyn Folder>,
     file: Box<dyn LogFile>,
     /// The length of the file.
     end: u64,
@@ -229,7 +248,7 @@ struct Writer {
 impl Log {
     /// Opens or creates the log of the server with the configured id `id`. `path` is only for messages.
     pub(super) fn open(
-        folder: Box<dyn Folder>,
+        folder: Arc<dyn Folder>,
         path: PathBuf,
         id: u64,
         if_corrupt: IfCorrupt,
@@ -260,7 +279,7 @@ impl Log {
             }
         };
         let mut writer = Writer {
-            folder,
+            folder: folder.clone(),
             file,
             end: end as u64,
             synced: 0,
@@ -289,7 +308,8 @@ impl Log {
             content: Mutex::new(content),
             writer: Mutex::new(writer),
             sync_time: Mutex::default(),
-            write_start: Mutex::new(Instant::now()),
+            write_starts: Mutex::default(),
+            folder,
             disk_space,
         })
     }
@@ -312,18 +332,36 @@ impl Log {
 
     /// Whether a write is in flight.
     pub(super) fn is_writing(&self) -> bool {
-        self.writer.is_locked()
+        !self.write_starts.lock().is_empty()
     }
 
     /// Whether a write has been in flight for longer than `STALLED_AFTER`.
     pub(super) fn is_stalled(&self) -> bool {
-        self.is_writing() && self.write_start.lock().elapsed() > STALLED_AFTER
+        let oldest = self.write_starts.lock().first().copied();
+        oldest.is_some_and(|start| start.elapsed() > STALLED_AFTER)
     }
 
     /// How long the last fsynced write took, as an estimate for storing a vote. Snapshot writes are excluded, since
     /// they are much larger.
     pub(super) fn sync_time(&self) -> Duration {
         *self.sync_time.lock()
+    }
+
+    /// As [`Self::write`], on a thread that may block.
+    pub(super) async fn write_in_thread(
+        self: &Arc<Self>,
+        records: Vec<Record>,
+        sync: bool,
+    ) -> io::Result<()> {
+        let start = Instant::now();
+        self.write_starts.lock().push(start);
+        let _in_flight = WriteInFlight { log: self, start };
+        if sync {
+            self.folder.before_sync().await;
+        }
+        let log = self.clone();
+        let written = in_thread(move || log.write(records, sync));
+        written.await.map_err(io::Error::other)?
     }
 
     /// Appends records, and fsyncs them if `sync` is set. Blocks, and waits for free space if the disk is full.
@@ -334,7 +372,6 @@ impl Log {
             .map(serde_json::to_vec)
             .collect::<Result<_, _>>()?;
         let mut writer = self.writer.lock();
-        *self.write_start.lock() = Instant::now();
         if let Some(failure) = &writer.failure {
             return Err(io::Error::other(failure.clone()));
         }

@@ -110,7 +110,7 @@ impl Consensus {
         // The log file is rewritten at startup, and only then is everything read from it known to be durable, as Raft
         // assumes. If a full disk has postponed that rewrite, force it now with an empty write and fsync.
         if self.disk_full_problem().is_some()
-            && let Err(error) = super::storage::write(&self.log, Vec::new(), true).await
+            && let Err(error) = self.log.write_in_thread(Vec::new(), true).await
         {
             return error.to_string();
         }
@@ -135,6 +135,7 @@ impl Consensus {
         }
         let raft = self.raft.get_or_init(|| raft);
         tokio::select! {
+            biased;
             reason = self.run_rounds(raft) => reason,
             never = self.maintain_membership(raft, logger) => match never {},
             never = self.limit_log_size(raft) => match never {},

@@ -42,6 +42,7 @@ mod suspicion;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -56,6 +57,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use decide::HEARTBEAT_TIMEOUT_MS;
+pub use disk::{Folder, LogFile};
 pub use heartbeats::{Brokers, Refused};
 pub use log::LogError;
 pub use network::{Greeting, GreetingError, greet};
@@ -112,6 +114,15 @@ impl Ending {
     }
 }
 
+/// What a member of the Raft group takes from its machine.
+#[derive(Debug)]
+pub struct Machine {
+    /// Reaches the other name servers.
+    pub client: Client,
+    /// Stands in for the folder in `controllerStorePath`.
+    pub folder: Option<Arc<dyn Folder>>,
+}
+
 /// Maximum number of concurrent requests from other servers.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
@@ -166,7 +177,7 @@ impl Consensus {
         id: ServerId,
         peers: Peers,
         config: &NamesrvConfig,
-        client: Client,
+        machine: Machine,
         brokers: Brokers,
         checks_access: bool,
     ) -> Result<Arc<Self>, LogError> {
@@ -174,19 +185,16 @@ impl Consensus {
             tracing::warn!("{advice}");
         }
         let path = config.controller_store_path.join(id.to_string());
-        let folder = RealFolder::open(&path).map_err(|source| match source.kind() {
-            std::io::ErrorKind::WouldBlock => LogError::InUse { path: path.clone() },
-            _ => LogError::Io {
-                path: path.clone(),
-                source,
-            },
-        })?;
+        let folder = match machine.folder {
+            Some(folder) => folder,
+            None => Arc::new(open_real_folder(&path)?),
+        };
         // A corrupt log can be replaced from the peers, but a single name server has none.
         let if_corrupt = match peers.ids().count() {
             1 => IfCorrupt::Refuse,
             _ => IfCorrupt::Rejoin,
         };
-        let log = Arc::new(Log::open(Box::new(folder), path.clone(), id.0, if_corrupt)?);
+        let log = Arc::new(Log::open(folder, path.clone(), id.0, if_corrupt)?);
         if !checks_access && log.read(log::Content::needs_access_control) {
             let remark = "its catalog may hold passwords, but access control is off: set aclEnable=true, or give minimq its \
                           earlier settings. To do without access control, switch it off at the brokers, remove this folder \
@@ -204,7 +212,7 @@ impl Consensus {
             identity,
             run_id: fastrand::u64(..),
             state_machine: StateMachine::new(log.clone()),
-            network: Network::new(client, peers.clone()),
+            network: Network::new(machine.client, peers.clone()),
             peers,
             log,
             raft: OnceLock::new(),
@@ -230,6 +238,11 @@ impl Consensus {
     /// Monotonic time since the start, for heartbeat timestamps.
     fn now_ms(&self) -> i64 {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// The broker sets, as far as this name server has applied the log.
+    pub(crate) fn applied_sets(&self) -> state::Sets {
+        self.state_machine.read(Clone::clone)
     }
 
     /// Why this member has stopped, if it has. It never resumes in this process: after a failed write, for example,
@@ -272,6 +285,16 @@ impl Consensus {
             tracing::error!("the agreement of name servers did not end well: {error}");
         }
     }
+}
+
+fn open_real_folder(path: &Path) -> Result<RealFolder, LogError> {
+    RealFolder::open(path).map_err(|source| {
+        let path = path.to_owned();
+        match source.kind() {
+            std::io::ErrorKind::WouldBlock => LogError::InUse { path },
+            _ => LogError::Io { path, source },
+        }
+    })
 }
 
 /// The client that reaches the other name servers, with this one's own TLS settings and account.

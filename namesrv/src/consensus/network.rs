@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::peers::{Peers, ServerId};
 use super::{ServerIdentity, Types};
+use crate::blocking::in_thread;
 
 /// The message types, sent in the header field `step`.
 pub(super) mod step {
@@ -294,7 +295,7 @@ impl Peer {
             return Err(failure);
         }
         let body = (vote, snapshot.meta, snapshot.snapshot);
-        let body = tokio::task::spawn_blocking(move || serde_json::to_vec(&body)).await??;
+        let body = in_thread(move || serde_json::to_vec(&body)).await??;
         self.send(step::SNAPSHOT, body, timeout).await
     }
 
@@ -362,6 +363,7 @@ impl RaftNetwork<Types> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         tokio::select! {
+            biased;
             closed = cancel => Err(closed.into()),
             answer = self.send_snapshot(vote, snapshot, option.soft_ttl()) => {
                 answer.map_err(|failure| Unreachable::new(&failure).into())

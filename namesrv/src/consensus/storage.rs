@@ -3,7 +3,6 @@
 //! (a master and its slaves), and [`Catalogs`], the cluster-wide settings such as topics.
 
 use std::fmt::Debug;
-use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,16 +37,9 @@ pub(super) struct Storage {
     pub(super) awaits_snapshots: bool,
 }
 
-/// Writes records on a blocking thread, and fsyncs them if `sync` is set.
-pub(super) async fn write(log: &Arc<Log>, records: Vec<Record>, sync: bool) -> io::Result<()> {
-    let log = log.clone();
-    let written = tokio::task::spawn_blocking(move || log.write(records, sync));
-    written.await.map_err(io::Error::other)?
-}
-
 impl Storage {
     async fn write(&self, records: Vec<Record>, sync: bool) -> Result<(), RaftStorageError> {
-        let written = write(&self.log, records, sync).await;
+        let written = self.log.write_in_thread(records, sync).await;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 }
@@ -228,7 +220,10 @@ impl StateMachine {
         meta: SnapshotMeta<u64, ServerIdentity>,
         state: CommittedState,
     ) -> Result<(), RaftStorageError> {
-        let written = write(&self.log, vec![Record::Snapshot(meta, state)], true).await;
+        let written = self
+            .log
+            .write_in_thread(vec![Record::Snapshot(meta, state)], true)
+            .await;
         written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }
 }

@@ -77,7 +77,7 @@ fn disk() -> SimulatedDisk {
 
 fn open(disk: &SimulatedDisk) -> Result<Log, LogError> {
     Log::open(
-        Box::new(SimulatedFolder(disk.clone())),
+        Arc::new(SimulatedFolder(disk.clone())),
         path(""),
         0,
         IfCorrupt::Refuse,
@@ -280,7 +280,7 @@ fn a_log_is_used_by_one_name_server_at_a_time_and_under_its_own_id() {
     let folder = tempfile::tempdir().unwrap();
     let open = |id| {
         let real = super::disk::RealFolder::open(folder.path())?;
-        let log = Log::open(Box::new(real), folder.path().into(), id, IfCorrupt::Refuse);
+        let log = Log::open(Arc::new(real), folder.path().into(), id, IfCorrupt::Refuse);
         log.map_err(io::Error::other)
     };
     let log = open(1).unwrap();

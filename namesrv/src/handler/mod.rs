@@ -38,6 +38,7 @@ use tokio::time::Instant;
 
 pub(crate) use access::{follow_administrators, settings as access_settings};
 
+use crate::blocking::in_thread;
 use crate::catalog;
 use crate::config::NamesrvConfig;
 use crate::consensus::Consensus;
@@ -443,7 +444,7 @@ impl Service for Handler {
             return;
         };
         let work = move || answer_all(&state, &requests, &connection);
-        match tokio::task::spawn_blocking(work).await {
+        match in_thread(work).await {
             Ok(results) => {
                 for (request_id, answer) in ids.into_iter().zip(results) {
                     answers.answer(request_id, answer);
@@ -474,7 +475,7 @@ impl Service for Handler {
         }
         tracing::info!(peer = %connection.peer(), %reason, "the connection of a broker has ended");
         let state = state.clone();
-        tokio::task::spawn_blocking(move || state.connection_closed(id));
+        tokio::spawn(in_thread(move || state.connection_closed(id)));
     }
 }
 

@@ -379,7 +379,10 @@ impl Slaves {
 
     /// Applies the current settings and removes lagging slaves from the in-sync set.
     pub(crate) fn refresh(&self, config: &BrokerConfig) {
-        self.update_in_sync_set(|state| state.gate.configure(config));
+        self.update_in_sync_set(|state| {
+            state.gate.configure(config);
+            state.gate.measure_syncs();
+        });
     }
 
     /// Applies the in-sync slaves that the name servers have committed, by `brokerId`.

@@ -97,13 +97,17 @@ impl ReplicationGate {
             .store
             .as_ref()
             .is_some_and(|store| must_restore(config, store));
-        let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
-        let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
-        self.in_sync.set_sync_time(sync_time.unwrap_or_default());
         let config = &config.store;
         self.root.clone_from(&config.store_path_root_dir);
         self.max_lag = Duration::from_millis(config.ha_max_time_slave_not_catchup);
         self.min_in_sync_replicas = config.min_in_sync_replicas;
+    }
+
+    /// Takes over the latest duration of this broker's syncs, if sends wait for them.
+    pub(crate) fn measure_syncs(&mut self) {
+        let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
+        let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
+        self.in_sync.set_sync_time(sync_time.unwrap_or_default());
     }
 
     /// How many brokers must be in sync.

@@ -1,11 +1,12 @@
 //! Faults of the cluster simulation that hit a whole broker set (a master and its slaves), or the name servers, which
 //! hold the catalog (the cluster-wide metadata).
 
-use std::sync::Arc;
+use minimq_store::io::SimulatedDisk;
 
-use minimq_namesrv::internal::LocalCatalogs;
-
-use crate::simulation::network::CLIENTS;
+use crate::simulation::network::{BROKERS, CLIENTS};
+use crate::simulation::scenario::Topology;
+use crate::simulation::set::SimulatedSet;
+use crate::simulation::world::World;
 use crate::simulation::{log_event, now_ms};
 
 use super::model::{CatalogLoss, NEVER_MS};
@@ -23,7 +24,7 @@ pub(super) const ALL: [Fault; 8] = [
     stop_set,
     cut_off_set,
     cut_off_set,
-    lose_leader,
+    cut_off_all,
     lose_answers,
     wipe_name_servers,
     back_up_or_restore,
@@ -31,7 +32,7 @@ pub(super) const ALL: [Fault; 8] = [
 
 /// A copy of the name servers' disks.
 pub(super) struct Backup {
-    catalogs: LocalCatalogs,
+    disks: Vec<SimulatedDisk>,
     taken_ms: i64,
 }
 
@@ -72,66 +73,73 @@ pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
         .hosts
         .iter()
         .map(|host| (host.node(), until_ms));
-    run.world
-        .network
-        .get()
-        .leader
-        .cut_off_until_ms
-        .extend(nodes);
+    run.world.network.get().cut_off_until_ms.extend(nodes);
     let other = (set + 1) % SETS;
     let host = run.world.routed_host(other);
     run.spawn_work(other, host, DELETE);
 }
 
-/// Makes the name servers' leader unreachable from everywhere. `CLIENTS` is the highest node id in the simulated
-/// network.
-fn lose_leader(run: &mut ClusterRun) {
+/// Makes the name servers unreachable for all brokers and clients.
+fn cut_off_all(run: &mut ClusterRun) {
     let until_ms = pick_outage_end(run, "the catalog is away", MAX_OUTAGE_MS / 4);
-    let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
-    run.world
-        .network
-        .get()
-        .leader
-        .cut_off_until_ms
-        .extend(nodes);
+    let nodes = BROKERS.chain([CLIENTS]).map(|node| (node, until_ms));
+    run.world.network.get().cut_off_until_ms.extend(nodes);
 }
 
 fn lose_answers(run: &mut ClusterRun) {
     let until_ms = pick_outage_end(run, "calls to the catalog are late or lost", MAX_OUTAGE_MS);
-    run.world.network.get().leader.unreliable_until_ms = until_ms;
+    run.world.network.get().unreliable_until_ms = until_ms;
 }
 
 fn wipe_name_servers(run: &mut ClusterRun) {
-    replace_catalogs(run, LocalCatalogs::default(), None);
+    restore_name_servers(run, None);
 }
 
 /// Restores the name servers from the backup if there is one. Otherwise takes a backup, unless the catalog is lost.
 fn back_up_or_restore(run: &mut ClusterRun) {
     match run.backup.take() {
-        Some(Backup { catalogs, taken_ms }) => replace_catalogs(run, catalogs, Some(taken_ms)),
+        Some(backup) => restore_name_servers(run, Some(backup)),
         None if run.model.get().is_catalog_lost() => {}
         None => {
-            let catalogs = run.world.network.get().leader.catalogs.copy();
             run.backup = Some(Backup {
-                catalogs,
+                disks: run.world.name_servers.back_up(),
                 taken_ms: now_ms(),
             });
         }
     }
 }
 
-/// Replaces the name servers' catalog and records the loss, unless an earlier loss is not repaired yet. `backup_ms` is
-/// when the replacement was copied, or `None` if it is empty.
-fn replace_catalogs(run: &mut ClusterRun, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
+fn elected_sets(world: &World) -> impl Iterator<Item = &SimulatedSet> {
+    let sets = world.sets.iter();
+    sets.filter(|set| set.scenario.topology == Topology::Elected)
+}
+
+/// Whether the name servers have lost the record of an election, and have not held a later one yet. They then cannot
+/// know which members have all messages, so no member may fail.
+pub(super) fn has_forgotten_elections(world: &World) -> bool {
+    elected_sets(world).any(|set| {
+        let running = set.hosts.iter().filter(|host| host.is_up());
+        let mut epochs = running.filter_map(|host| host.broker().store.log_store().epochs());
+        epochs.any(|epochs| epochs.newest_seen > set.committed().epoch)
+    })
+}
+
+/// Restarts the name servers from a backup or with empty disks, and records the loss of the catalog. Does nothing if
+/// an earlier loss is not repaired yet, or a member of an elected set lacks messages.
+fn restore_name_servers(run: &mut ClusterRun, backup: Option<Backup>) {
     let mut model = run.model.get();
-    if !model.is_catalog_lost() {
-        log_event(format_args!(
-            "the name servers lose the catalog, and have a backup from {backup_ms:?}"
-        ));
-        model.losses.push(CatalogLoss {
-            backup_ms,
-            rebuilt_ms: NEVER_MS,
-        });
-        run.world.network.get().leader.catalogs = Arc::new(catalogs);
+    if model.is_catalog_lost() || !elected_sets(&run.world).all(SimulatedSet::has_three_copies) {
+        return;
     }
+    let backup_ms = backup.as_ref().map(|backup| backup.taken_ms);
+    log_event(format_args!(
+        "the name servers lose the catalog, and have a backup from {backup_ms:?}"
+    ));
+    model.losses.push(CatalogLoss {
+        backup_ms,
+        rebuilt_ms: NEVER_MS,
+    });
+    run.world
+        .name_servers
+        .restore(backup.map(|backup| backup.disks));
 }

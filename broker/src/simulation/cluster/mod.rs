@@ -31,13 +31,12 @@ use minimq_remoting::internal::CatalogClient;
 use tokio::task::JoinHandle;
 
 use super::actors::group_request;
-use super::catalog_server::admin_catalog_client;
 use super::client::Client;
 use super::faults::{BROKER_FAULTS, elect_if_none_is_in_sync, heal_all, inject_random_fault};
 use super::model::FILTERED_GROUP;
 use super::scenario::Scenario;
 use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
-use super::{Shared, log_event, now_ms};
+use super::{Shared, now_ms};
 
 use model::{ClusterModel, NEVER_MS, RoleTerm, TOMBSTONE_GRACE_MS};
 use settings::Setting;
@@ -117,7 +116,7 @@ impl ClusterRun {
     /// empty, and starts before or after `cluster init`.
     fn set_up(&mut self) {
         let scenarios = Scenario::choose_cluster(&mut self.world.rng);
-        log_event(format_args!("{scenarios:?}"));
+        self.world.start_name_servers(&scenarios);
         let (early, late) = scenarios.split_at(self.world.rng.usize(1..=SETS));
         early
             .iter()
@@ -168,13 +167,15 @@ impl ClusterRun {
                     self.spawn_work(set, host, work);
                 }
             }
-            if self.one_in(MEAN_TICKS_PER_FAULT)
+            let allows_faults = !faults::has_forgotten_elections(&self.world);
+            if allows_faults
+                && self.one_in(MEAN_TICKS_PER_FAULT)
                 && let Some(fault) = self.world.rng.choice(&cluster_faults)
             {
                 fault(self);
             }
             // Inject broker faults less often: at one a second, a set with elections would rarely have a master.
-            let broker_faults = if self.one_in(3) {
+            let broker_faults = if allows_faults && self.one_in(3) {
                 &broker_faults[..]
             } else {
                 &[]
@@ -195,8 +196,8 @@ impl ClusterRun {
     fn heal(&mut self) {
         self.world.tick_length = QUIET_TICK;
         self.world.sets.iter_mut().for_each(heal_all);
-        self.world.network.get().leader.cut_off_until_ms.clear();
-        self.world.network.get().leader.unreliable_until_ms = 0;
+        self.world.network.get().cut_off_until_ms.clear();
+        self.world.network.get().unreliable_until_ms = 0;
         self.retry_until("the end of all requests", |run| {
             run.tasks.iter().all(JoinHandle::is_finished).then_some(())
         });
@@ -317,10 +318,7 @@ impl ClusterRun {
         host: usize,
     ) -> BoxFuture<'static, Option<Operator>> {
         let client = self.world.connect(set, host);
-        let (catalog, model) = (
-            admin_catalog_client(&self.world.network),
-            self.model.clone(),
-        );
+        let (catalog, model) = (self.world.name_servers.catalog(), self.model.clone());
         async move {
             Some(Operator {
                 client: client.await?,
@@ -444,13 +442,16 @@ impl ClusterRun {
         }
         let is_master = !host.broker().config.get().is_slave();
         let has_catalog = !model.is_catalog_lost() && model.is_initialized;
-        let reaches_catalog = has_catalog && network.reaches_leader(host.node());
+        let reaches_catalog = has_catalog
+            && network
+                .leader()
+                .is_some_and(|leader| network.reaches(host.node(), leader));
         let continued_term = previous_term.filter(|term| term.is_master == is_master);
         let mut term = continued_term.unwrap_or_else(|| {
             // The term may have begun at any time during the last tick.
             let started_ms = now_ms() - QUIET_TICK.as_millis() as i64;
-            let is_handover = previous_term.is_some()
-                && network.handover_epoch == Some(network.elected_set().epoch - 1);
+            let is_handover =
+                previous_term.is_some() && set.handover_epoch == Some(set.committed().epoch - 1);
             // A new master must catch up fully before it serves, except after a planned handover.
             let initial_horizon_ms = if is_master && has_catalog && !is_handover {
                 started_ms
@@ -475,7 +476,7 @@ impl ClusterRun {
             }
         });
         // Only a working master with disk space and a reliable link is required to keep up with the catalog.
-        let is_reliable = reaches_catalog && now_ms() >= network.leader.unreliable_until_ms;
+        let is_reliable = reaches_catalog && now_ms() >= network.unreliable_until_ms;
         term.pass_tick(is_reliable && host.accepts_writes() && !host.has_small_disk);
         model.terms.insert(host.node(), term);
         continued_term.is_none()

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::simulation::catalog_server::MAX_DELAY_MS;
 use crate::simulation::model::Outcome;
+use crate::simulation::network::MAX_DELAY_MS;
 use crate::simulation::now_ms;
 use crate::simulation::world::QUIET_TICK;
 

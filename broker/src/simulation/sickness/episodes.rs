@@ -10,7 +10,7 @@ use crate::ha::MachineFault;
 use super::super::scenario::Scenario;
 use super::super::set::SimulatedSet;
 use super::super::world::{BUSY_TICK, QUIET_TICK, World};
-use super::super::{actors, faults, log_event, now_ms, run};
+use super::super::{actors, faults, now_ms, run};
 use super::{Pattern, block_ports_of};
 
 const SLOW_SYNC: Duration = Duration::from_millis(100);
@@ -22,8 +22,7 @@ struct Episode(World);
 impl Episode {
     fn new(mut world: World) -> Self {
         let scenario = Scenario::three_nodes(&mut world.rng);
-        log_event(format_args!("{scenario:?}"));
-        world.add_set(scenario);
+        world.start_cluster(&[scenario]);
         world.finish_set_up(0);
         world.tick_length = BUSY_TICK;
         let mut episode = Self(world);
@@ -69,7 +68,7 @@ impl Episode {
     /// Asserts which broker is master, and which brokers are in sync, according to the name servers.
     #[track_caller]
     fn assert_roles<const N: usize>(&mut self, master: i64, in_sync: [i64; N]) {
-        let committed = self.broker_set().network.get().elected_set();
+        let committed = self.broker_set().committed();
         assert_eq!(
             (committed.master, committed.in_sync),
             (Some(master), BTreeSet::from(in_sync))
@@ -78,7 +77,7 @@ impl Episode {
 
     /// The (epoch, version) pair, which increases with each change of the master or of the in-sync set.
     fn version(&mut self) -> (i64, i64) {
-        let committed = self.broker_set().network.get().elected_set();
+        let committed = self.broker_set().committed();
         (committed.epoch, committed.version)
     }
 

@@ -1,0 +1,20 @@
+//! Runs work that may block its thread.
+
+use std::cell::Cell;
+
+use tokio::task::JoinError;
+
+thread_local! {
+    /// Set on the thread of a simulation, which repeats exactly only if no other thread takes part.
+    pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` on tokio's blocking pool. Fails if it panics, or the runtime shuts down.
+pub(crate) async fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    if RUNS_INLINE.get() {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await
+}
