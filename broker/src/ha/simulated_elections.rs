@@ -521,8 +521,8 @@ impl World {
         let sync_inputs = self.sync_inputs(id);
         let master = &mut self.brokers[id];
         let count = self.rng.usize(..=master.acks.len());
-        // Acknowledgements count only if this broker is still master in their epoch.
-        let epoch = Some(master.epoch()).filter(|_| master.is_master);
+        // Acknowledgements count only if this broker runs, and is still master in their epoch.
+        let epoch = Some(master.epoch()).filter(|_| master.is_up && master.is_master);
         for (slave, _, end, sent) in master
             .acks
             .drain(..count)

@@ -468,18 +468,21 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
     }
 }
 
+pub(super) fn wait_for_three_copies(world: &mut World, index: usize) {
+    world.poll_until_done(index, |world| {
+        (!world.sets[index].has_three_copies()).then(|| "a member never gets in sync".to_owned())
+    });
+}
+
 /// Replaces the master by an empty member, and lets its successor hand over once that member is in sync.
 pub(super) fn replace_master(world: &mut World, index: usize) {
-    let lacks_copy = |world: &mut World| {
-        (!world.sets[index].has_three_copies()).then(|| "a member never gets in sync".to_owned())
-    };
-    world.poll_until_done(index, lacks_copy);
+    wait_for_three_copies(world, index);
     let set = &mut world.sets[index];
     let Some(host) = set.master() else { return };
     set.log_event(format!("the master {host} is replaced by an empty member"));
     set.hosts[host].replace_with_empty_machine();
     set.hosts[host].start();
-    world.poll_until_done(index, lacks_copy);
+    wait_for_three_copies(world, index);
     let epoch_of = |world: &World| world.sets[index].committed().epoch;
     let epoch = epoch_of(world);
     hand_over(&mut world.sets[index]);

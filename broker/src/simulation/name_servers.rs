@@ -122,6 +122,11 @@ impl NameServerGroup {
         self.committed.get().get(set).cloned().unwrap_or_default()
     }
 
+    /// Called when a majority has lost committed changes.
+    pub(super) fn forget_committed(&self) {
+        self.committed.get().clear();
+    }
+
     pub(super) fn back_up(&self) -> Vec<SimulatedDisk> {
         Vec::from_iter(self.servers.iter().map(|server| server.get().snapshot()))
     }
@@ -132,7 +137,7 @@ impl NameServerGroup {
         for (server, disk) in self.servers.iter().zip(backup.into_iter().flatten()) {
             server.get().restore(disk);
         }
-        self.committed.get().clear();
+        self.forget_committed();
         self.start_all();
     }
 

@@ -3,8 +3,11 @@
 //! message that was acknowledged to a producer may be lost.
 
 use super::faults::{self, Fault};
+use super::host::Host;
+use super::scenario::Scenario;
 use super::set::SimulatedSet;
 use super::world::World;
+use super::{actors, audit::Audit};
 
 /// Simulates a set with an elected master, adding two faults: disk rollbacks, and handovers of the master role to a
 /// slave.
@@ -43,4 +46,78 @@ fn roll_back(set: &mut SimulatedSet) {
     for host in set.hosts.iter_mut().filter(|host| !host.has_snapshot()) {
         host.take_snapshot();
     }
+}
+
+/// Three whole nodes that are in sync.
+fn start_nodes(world: &mut World) {
+    let scenario = Scenario::three_nodes(&mut world.rng);
+    world.start_cluster(&[scenario]);
+    world.finish_set_up(0);
+    faults::wait_for_three_copies(world, 0);
+}
+
+/// Lets the name servers commit two changes of the in-sync set.
+fn restart_a_slave(world: &mut World) {
+    let slave = (world.sets[0].master().unwrap() + 1) % 3;
+    world.sets[0].hosts[slave].kill();
+    world.poll_until_done(0, |world| {
+        (world.sets[0].committed().in_sync.len() == 3).then(|| "the slave stays in sync".to_owned())
+    });
+    world.sets[0].hosts[slave].start();
+    faults::wait_for_three_copies(world, 0);
+}
+
+#[test]
+fn a_restored_leader_of_the_name_servers_does_not_fork_their_log() {
+    super::run(0, |mut world| {
+        start_nodes(&mut world);
+        let leader = world.network.get().leader().unwrap() - super::network::NAME_SERVERS.start;
+        world.sets[0].hosts[leader].take_snapshot();
+        restart_a_slave(&mut world);
+        world.sets[0].hosts[leader].roll_back();
+        world.sets[0].hosts[leader].start();
+        faults::wait_for_three_copies(&mut world, 0);
+    });
+}
+
+#[test]
+fn a_node_that_is_newer_than_two_restored_ones_does_not_stop_them() {
+    super::run(0, |mut world| {
+        start_nodes(&mut world);
+        let restart_two = |world: &mut World| {
+            world.sets[0].hosts[..2].iter_mut().for_each(Host::start);
+            world.poll_until_done(0, |_| None);
+        };
+        for host in &mut world.sets[0].hosts {
+            host.kill();
+            host.take_snapshot();
+        }
+        restart_two(&mut world);
+        world.sets[0].hosts[2].start();
+        faults::wait_for_three_copies(&mut world, 0);
+        let before = world.sets[0].committed();
+        world.sets[0].hosts[2].kill();
+        world.poll_until_done(0, |world| {
+            (world.sets[0].committed().in_sync.len() == 3).then(|| "2 stays in sync".to_owned())
+        });
+        world.sets[0].hosts[2].start();
+        faults::wait_for_three_copies(&mut world, 0);
+
+        // What was written since the snapshots is lost.
+        let set = &mut world.sets[0];
+        set.hosts[2].kill();
+        set.hosts[..2].iter_mut().for_each(Host::roll_back);
+        set.audit = Audit::default();
+        set.name_servers.forget_committed();
+        restart_two(&mut world);
+        let after = world.sets[0].committed();
+        assert_eq!((after.epoch, after.master), (before.epoch, before.master));
+        world.sets[0].hosts[2].start();
+        (0..50).for_each(|_| world.tick());
+        let end = world.sets[0].audit.position();
+        world.poll_until_done(0, |world| {
+            world.start_at_master(0, actors::SEND);
+            (world.sets[0].audit.position() == end).then(|| "nothing is confirmed".to_owned())
+        });
+    });
 }

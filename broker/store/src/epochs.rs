@@ -374,7 +374,14 @@ impl Epochs {
         let mut new = self.content().unwrap_or_else(|| {
             EpochsContent::new((u128::from(random()) << 64) | u128::from(random()))
         });
+        let seen_before = new.newest_seen;
         change(&mut new);
+        debug_assert!(new.newest_seen >= seen_before, "no epoch is forgotten");
+        debug_assert!(
+            new.epochs.is_sorted_by_key(|epoch| epoch.start),
+            "epochs follow each other in the log: {:?}",
+            new.epochs
+        );
         new.boot_id.clone_from(&self.boot_id);
         let text = new.to_text();
         replace_file(&*self.disk, &self.path, text.as_bytes())?;

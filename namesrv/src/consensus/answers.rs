@@ -105,7 +105,10 @@ impl Consensus {
     async fn answer(&self, request: &Command, connection: u64) -> Result<Command, Refusal> {
         let success = Command::response_to(request, response::SUCCESS);
         match request.code {
-            request::REPORT_MEMBER => self.handle_heartbeat(request, connection, success),
+            request::REPORT_MEMBER => {
+                let has_foreign_state = self.has_foreign_state(&request.header()?).await;
+                self.handle_heartbeat(request, connection, has_foreign_state, success)
+            }
             request::AGREE => Ok(success.with_body(self.handle_peer_request(request).await?)),
             request::ELECT_MASTER => self.handle_elect_request(request).await.map(|()| success),
             request::CLEAN_BROKER_DATA => {
@@ -143,6 +146,21 @@ impl Consensus {
         self.brokers.lock().can_fail_over(set)
     }
 
+    /// Whether the sender is a master with an in-sync set that this group has never committed. That can come from a
+    /// name server whose peers were restored from older disks. The master would ignore all lower versions, so it has
+    /// to hand over.
+    async fn has_foreign_state(&self, heartbeat: &ReportMemberRequest<'_>) -> bool {
+        let is_ahead = || {
+            self.state_machine.read(|sets| {
+                sets.get(heartbeat.broker_name).is_some_and(|set| {
+                    set.epoch == heartbeat.epoch && heartbeat.version > Some(set.version)
+                })
+            })
+        };
+        // Only a confirmed leader knows all that is committed.
+        is_ahead() && self.leads() && self.confirm_leadership().await.is_ok() && is_ahead()
+    }
+
     /// Records a broker's heartbeat, and answers with its set's master, epoch and in-sync set. That answer is how the
     /// broker learns its role, and how a master is told to step down. An empty answer names no master, and so gives the
     /// broker no role.
@@ -150,6 +168,7 @@ impl Consensus {
         &self,
         request: &Command,
         connection: u64,
+        has_foreign_state: bool,
         success: Command,
     ) -> Result<Command, Refusal> {
         let heartbeat: ReportMemberRequest<'_> = request.header()?;
@@ -243,7 +262,7 @@ impl Consensus {
             ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
             in_sync: in_sync.join(",").into(),
             version: set.version,
-            step_down: is_step_down_requested || hands_over,
+            step_down: is_step_down_requested || hands_over || has_foreign_state,
             time: Some(Clock::system().now_ms()),
         }))
     }

@@ -161,7 +161,7 @@ impl Consensus {
             }
             tokio::time::sleep(CONFIRM_BACKOFF).await;
         }
-        // After a power cut, a leader resumes its term but may have lost its commit index. A read could then miss
+        // After a power cut, a leader without peers resumes its term but may have lost its commit index. A read could then miss
         // committed commands, so wait until the whole log is applied.
         let last = self.log.read(Content::last).index();
         let applied = raft

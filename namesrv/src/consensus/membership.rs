@@ -121,6 +121,7 @@ impl Consensus {
             Storage {
                 log: self.log.clone(),
                 awaits_snapshots: true,
+                forgets_victory_of: (self.peers.ids().count() > 1).then_some(self.raft_id),
             },
             self.state_machine.clone(),
         );

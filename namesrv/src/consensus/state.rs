@@ -194,6 +194,7 @@ impl Sets {
         if let Some(set) = self.0.get_mut(name) {
             update(set);
             set.version += 1;
+            debug_assert_eq!(set.check_in_sync(set.master, &set.in_sync), Ok(()));
         }
     }
 }

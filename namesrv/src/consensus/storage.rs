@@ -35,6 +35,10 @@ pub(super) struct Storage {
     pub(super) log: Arc<Log>,
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without one.
     pub(super) awaits_snapshots: bool,
+    /// This member's Raft id, if it has peers. openraft lets a leader resume its term after a restart. But if its disk
+    /// was restored meanwhile, it would write other entries under ids that its peers have committed. So it is told
+    /// only that it stood for that term, and has to win another.
+    pub(super) forgets_victory_of: Option<u64>,
 }
 
 impl Storage {
@@ -94,7 +98,11 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
-        Ok(self.log.read(|content| content.vote))
+        let vote = self.log.read(|content| content.vote);
+        Ok(vote.map(|vote| Vote {
+            committed: vote.committed && self.forgets_victory_of != Some(vote.leader_id.node_id),
+            ..vote
+        }))
     }
 
     async fn save_committed(

@@ -88,6 +88,7 @@ fn storage(log: Arc<Log>) -> Storage {
     Storage {
         log,
         awaits_snapshots: false,
+        forgets_victory_of: None,
     }
 }
 
@@ -307,8 +308,8 @@ async fn entries_are_purged_only_when_a_snapshot_on_disk_replaces_them() {
     let log = Arc::new(open(&disk).unwrap());
     log.write(vec![entry(0)], true).unwrap();
     let mut storage = Storage {
-        log: log.clone(),
         awaits_snapshots: true,
+        ..storage(log.clone())
     };
     let mut purge = std::pin::pin!(storage.purge(log_id(9)));
     let early = tokio::time::timeout(std::time::Duration::from_millis(100), &mut purge).await;

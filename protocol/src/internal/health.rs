@@ -17,6 +17,8 @@ pub const PROBLEMS: &str = "problems";
 pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
 /// The runtime table key that marks a node without peers.
 pub const IS_LONE_NODE: &str = "isLoneNode";
+/// This runtime table key is present if a power cut or damage may have taken acknowledged messages from the log.
+pub const LOG_IN_DOUBT: &str = "commitLogInDoubt";
 /// The runtime table key with the typical duration of a broker's recent fsyncs, in microseconds.
 pub const SYNC_MICROS: &str = "syncMicros";
 /// The field of a name server's answer, or the key in a broker's runtime table, that has a [`Deployment`].

@@ -245,6 +245,14 @@ impl InSync {
         if desired.len() + 1 < min_in_sync {
             desired.extend(&committed.slaves);
         }
+        debug_assert!(
+            desired.difference(&committed.slaves).all(|id| {
+                self.slaves
+                    .iter()
+                    .any(|slave| slave.member.broker_id == *id && slave.end >= self.confirmed)
+            }),
+            "a slave joins only with all confirmed messages"
+        );
         if desired != committed.slaves {
             committed.proposed.get_or_insert(desired);
         }
@@ -296,6 +304,7 @@ impl InSync {
             let min_acked = self.counting_slaves().map(|slave| slave.end).min();
             self.confirm(min_acked.unwrap_or(inputs.end));
         }
+        debug_assert!(self.confirmed <= inputs.end, "only the log is confirmed");
     }
 
     /// Decides which slaves keep up, and which belong in the in-sync set.
@@ -516,6 +525,7 @@ mod tests {
         set.start_as_master(&at(0, 50));
         set.apply_committed(4, ids(&[1]));
         set.resume(50, &at(0, 50));
+        set.record_ack(member(3), 0, &at(5, 50));
         set.update(&at(10, 60));
         assert_eq!(
             (set.confirmed_limit(1), set.replicated_offset(1)),
@@ -527,7 +537,6 @@ mod tests {
         set.record_ack(B, 60, &at(30, 60));
         assert_eq!((set.confirmed_limit(1), members(&set)), (Some(60), vec![1]));
         // One keeps up, and lacks confirmed messages.
-        set.record_ack(member(3), 0, &at(31, 50));
         set.record_ack(member(3), 50, &at(32, 60));
         assert_eq!(set.propose(1), Some((4, ids(&[1, 2]))));
         // Both are late. They count, and the same proposal is repeated.

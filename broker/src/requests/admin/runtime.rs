@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
-use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
+use minimq_protocol::internal::health::{IS_LONE_NODE, LOG_IN_DOUBT, NEEDS_NO_SLAVE};
 use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 use minimq_protocol::{Command, name, version};
 use minimq_store::internal::{all_counters, room_below_disk_limit};
@@ -176,6 +176,9 @@ impl StatsTable {
         self.put("commitLogMaxOffset", log.max_offset());
         if let Some(epochs) = store.log_store().epochs() {
             self.put("commitLogEpoch", epochs.last_epoch(log.max_offset()));
+            if !epochs.intact {
+                self.put(LOG_IN_DOUBT, true);
+            }
         }
         let earliest = store.reader().earliest_time_of_all().ok().flatten();
         self.put("earliestMessageTimeStamp", earliest.unwrap_or(-1));

@@ -211,3 +211,23 @@ fn nothing_changes_when_all_disks_stall_again_and_again() {
         episode.finish();
     });
 }
+
+#[test]
+#[ignore = "a soak; .ci/run runs it"]
+fn nothing_changes_in_20_minutes_in_which_each_disk_stalls_now_and_then() {
+    run(0, |world| {
+        let mut episode = Episode::new(world);
+        let (version, end_ms) = (episode.version(), now_ms() + 20 * 60_000);
+        while now_ms() < end_ms {
+            let rng = &mut episode.0.rng;
+            let (host, stall_ms, pause_ms) =
+                (rng.usize(..3), rng.i64(100..2_000), rng.i64(10_000..60_000));
+            episode.slow_down_disk(host, Duration::MAX, stall_ms);
+            episode.send_for(4_000);
+            episode.0.tick_length = QUIET_TICK;
+            episode.send_for(pause_ms);
+            episode.0.tick_length = BUSY_TICK;
+            assert_eq!(episode.version(), version);
+        }
+    });
+}
