@@ -177,7 +177,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let filter_servers = Arc::new(FilterServerRegistry::default());
     let asker = Arc::new(Asker::default());
     let held = Arc::new(HeldPulls::default());
-    let quotas = Arc::new(Quotas::new(log.clone()));
+    let quotas = Arc::new(Quotas::new(log.clone(), store.clone()));
     let pending_requests = Arc::new(PendingRequests::default());
     let old_reads = Arc::new(OldReads::default());
 
@@ -236,7 +236,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     });
     let positions = service!(Positions {
         uses [config, clock, store, log, topics, groups, offsets, clients, stats],
-        starts_empty [new_sets, losses],
+        starts_empty [new_sets, losses, lag_history],
         is_master_away: master.watch_unreachable(),
     });
     let retention = service!(Retention {
@@ -303,7 +303,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
             stopping, start_again, tasks, log, metadata, waiting, transactions, sends, quotas,
             locking, positions, retention, archiver, archive_reads, retries, filters, pulls,
             receives, replication, registrar, catalog],
-        starts_empty [notices, has_worked, scrub, lag_history],
+        starts_empty [notices, has_worked, scrub],
         identity: Identity::clone(&identity),
         local_identity,
         registered_filters: tables.filters.clone(),

@@ -22,7 +22,7 @@ use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingReque
 use crate::config::BrokerConfig;
 use crate::consume::Locking;
 use crate::consume::filters::Filters;
-use crate::consume::positions::{LagHistory, Positions};
+use crate::consume::positions::Positions;
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::ReceiveService;
 use crate::consume::retries::Retries;
@@ -67,8 +67,6 @@ pub struct Broker {
     pub(crate) has_worked: AtomicBool,
     /// Progress and findings of the background scan for corruption.
     pub(crate) scrub: Scrub,
-    /// Recent samples of each consumer group's lag.
-    pub(crate) lag_history: LagHistory,
     /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.

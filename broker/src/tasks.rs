@@ -40,7 +40,7 @@ impl Broker {
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(count_losses(self.clone())),
-            Box::pin(sample_lags(self.clone())),
+            Box::pin(sample_lags_and_sizes(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
             Box::pin(export_tables(self.clone())),
             Box::pin(self.replication.clone().notify_replaced_master()),
@@ -174,11 +174,15 @@ async fn count_losses(broker: Arc<Broker>) {
     }
 }
 
-async fn sample_lags(broker: Arc<Broker>) {
+async fn sample_lags_and_sizes(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let broker = broker.clone();
         // The join fails only if the runtime shuts down.
-        let _ = in_thread(move || lag::sample_all(&broker)).await;
+        let _ = in_thread(move || {
+            lag::sample_all(&broker);
+            broker.quotas.sample_log_sizes();
+        })
+        .await;
     }
 }
 
@@ -188,6 +192,13 @@ async fn expire_clients(broker: Arc<Broker>) {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
+        // A former master has statistics of topics that the present one has deleted.
+        if broker.config.get().broker.auto_delete_unused_stats {
+            let exists = |topic: &str| {
+                broker.topics.contains(topic) || !broker.store.queues().of_topic(topic).is_empty()
+            };
+            broker.stats.forget_topics_unless(exists);
+        }
         for (group, connection) in broker.clients.expire(now_ms) {
             on_consumer_left(&broker, &group);
             broker.notices.add(&group);

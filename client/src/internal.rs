@@ -7,7 +7,7 @@ pub use crate::admin::config::{key_origins, set_cluster_key};
 pub use crate::admin::deployed::retry_while_compiling;
 pub use crate::admin::locate::{FilterTrial, locate_at, take_message, try_attached_filter};
 pub use crate::admin::store_hosts::registered_broker_of;
-pub use crate::admin::usage::{group_lags, topic_usage};
+pub use crate::admin::usage::{clients, group_lags, topic_usage};
 pub use crate::client::builder_inside_server;
 pub use crate::dialling::WRONG_BROKER;
 pub use crate::error::LONE_NAME_SERVER;

@@ -225,6 +225,7 @@ codes! {
         GET_BROKER_FINGERPRINT = 31130, [], "B, our own: what tells it from other brokers with its name and address. Needs no account.";
         GET_GROUP_LAGS = 31140, [], "B, our own: the lag of groups as a count and a time, with their rates.";
         GET_TOPIC_USAGE = 31141, [], "B, our own: the messages, estimated bytes and rates of topics.";
+        GET_CLIENTS = 31142, [], "B, our own: the connected clients, with their accounts and groups.";
         POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll], "B: receives messages, which are then invisible for the group, as in 5.x.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";
         CHANGE_MESSAGE_INVISIBLETIME = 200053, [Traffic, ForSdks, Forwarded], "B: sets when a received message comes again.";

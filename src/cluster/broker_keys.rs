@@ -107,6 +107,7 @@ impl ClusterBuilder {
             ),
             setting("mappedFileSizeCommitLog", self.commit_log_file_size()),
             setting("traceTopicEnable", true),
+            setting("autoDeleteUnusedStats", true),
             setting("metricsPromExporterPort", plan.metrics_port),
             // A development machine's disk may be nearly full. So the cluster ignores the percentage in use, and only
             // requires a minimum of free space at its start.

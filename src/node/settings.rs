@@ -109,6 +109,7 @@ impl Settings<'_> {
             setting("cleanFileForciblyEnable", false),
             setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
             setting("traceTopicEnable", true),
+            setting("autoDeleteUnusedStats", true),
             setting("logLevel", "warn"),
             setting("trustedProxies", proxies.join(",")),
             setting("metricsExporterType", "PROM"),

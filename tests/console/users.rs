@@ -4,8 +4,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::scene::{Console, text_of};
+use crate::mqadmin::support::WAIT;
 use crate::mqadmin::support::runtime;
 use crate::mqadmin::users::with_users;
+use minimq_client::{Client, Credentials};
 
 #[test]
 fn users_are_listed_with_their_rights_for_those_who_may_list_them() {
@@ -38,4 +40,44 @@ fn users_are_listed_with_their_rights_for_those_who_may_list_them() {
         refused.status == 403 && !text_of(&refused.body).contains("root"),
         "{refused:?}"
     );
+}
+
+#[test]
+fn a_user_with_few_rights_sees_a_sound_cluster_its_clients_and_commands_for_its_context() {
+    let (lab, runtime) = (with_users(1, 1), runtime());
+    for line in [
+        "topic create Orders",
+        "user create app -p app-hidden",
+        "user grant app Pub,Sub Topic:Orders Group:billing",
+    ] {
+        lab.ok(&format!(
+            "{line} --access-key root --secret-key root-hidden"
+        ));
+    }
+    let _member = runtime.block_on(async {
+        let builder = Client::builder().name_servers(lab.name_server());
+        let client = builder
+            .credentials(Credentials::new("app", "app-hidden"))
+            .build()
+            .await
+            .unwrap();
+        let member = client.push_consumer("billing").subscribe("Orders", "*");
+        (member.run(|_| async {}).await.unwrap(), client)
+    });
+    let console = Console::start(
+        lab.name_server(),
+        &["--access-key", "app", "--secret-key", "app-hidden"],
+    );
+    let basic = format!("Basic {}", STANDARD.encode("app:app-hidden"));
+    let page = |path: &str| {
+        runtime.block_on(console.ask(&format!("GET {path}"), &[("Authorization", &basic)], ""))
+    };
+    WAIT.until("the verdict", || page("/").body.contains("All is well"));
+    page("/clients").says("app 127.0.0.1");
+    let confirmation = page("/send-message?topic=Orders&body=hello");
+    assert!(
+        confirmation.body.contains("whose context is this cluster"),
+        "{confirmation:?}"
+    );
+    assert!(!confirmation.body.contains(" -n 127"), "{confirmation:?}");
 }

@@ -87,7 +87,7 @@ fn assert_plain(line: &str, shown: &str) {
 }
 
 const WITH_MESSAGES: &str = "
-    cluster wait --brokers 3; cluster list; cluster describe; cluster health; cluster status
+    cluster wait --brokers 3; cluster list; cluster describe; cluster health; cluster status; cluster clients
     cluster alter --set fileReservedTime=7d; cluster join broker-a; cluster init
     broker list; broker list --totals; top --times 1; broker describe broker-a; broker replicas; broker elections
     broker alter broker-a --set maxMessageSize=9000; broker resume broker-a

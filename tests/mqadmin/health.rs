@@ -91,7 +91,13 @@ fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
         "{run:?}"
     );
     assert!(run.err.contains("--access-key"), "{run:?}");
-    error_found(lab.name_server(), "not examined", lab.broker(0));
+    let check = lab.line("clusterDiagnose --check");
+    assert!(
+        check.status == 4
+            && check.out.contains("Not examined: ")
+            && check.out.contains(lab.broker(0)),
+        "{check:?}"
+    );
     let report = lab.line("cluster health --json").out;
     assert!(
         report.contains("Only an admin account can see whether sends work."),

@@ -49,6 +49,7 @@ const MODULES: &[&str] = &[
     "cli/dispatch",
     "cli/help",
     "cli/unused_options",
+    "cli/node_names",
     "cli/run",
     "cli",
 ];
@@ -78,6 +79,7 @@ const CONSOLE: &[&str] = &[
     "timers",
     "quotas",
     "users",
+    "clients",
     "retention",
     "replication",
     "filters",

@@ -52,6 +52,8 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     lab.send("B", "\x1b[2J", "-k Aa -b broker-b");
     // This key has the same hash.
     lab.send("A", "other", "-k BB -b broker-a");
+    lab.ok("group create ahead");
+    lab.ok("group create behind");
     commit(&lab, "ahead", "A", 1);
     commit(&lab, "behind", "A", 0);
     let client = runtime
@@ -69,7 +71,7 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
         runtime.block_on(producer.send(waiting)).unwrap();
     }
     let transaction = runtime.block_on(producer.begin(message("B"))).unwrap();
-    let first = "A queued ahead=passed behind=waiting";
+    let first = "A queued ahead=skipped behind=waiting";
     finds(
         &lab,
         "-k Aa",
@@ -260,4 +262,40 @@ fn a_filter_that_blocks_the_queue_is_named() {
     for key in ["bad", "behind"] {
         assert_eq!(state(key)["blockingFilter"], json!(null));
     }
+}
+
+#[test]
+fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    lab.ok("send T first -k first");
+    lab.stored("T", 1);
+    let states = |key: &str, pulling: &str, receiving: &str| {
+        finds(
+            &lab,
+            &format!("T -k {key}"),
+            &[&format!("T queued pulling={pulling} receiving={receiving}")],
+        );
+    };
+    let seek = |to: &str| {
+        for group in ["pulling", "receiving"] {
+            lab.ok(&format!("group seek {group} -t T --to {to}"));
+        }
+    };
+    lab.ok("group create pulling");
+    lab.ok("group create receiving");
+    lab.ok("setConsumeMode -c DefaultCluster -t T -g receiving -m POP");
+    seek("end");
+    states("first", "skipped", "skipped");
+    seek("start");
+    states("first", "waiting", "waiting");
+    lab.ok("topic consume T -g pulling --max 1 --idle 60");
+    lab.ok("send T second -k second");
+    lab.stored("T", 2);
+    seek("end");
+    states("first", "passed", "skipped");
+    states("second", "skipped", "skipped");
+
+    lab.ok("group delete receiving");
+    finds(&lab, "T -k second", &["T queued pulling=skipped"]);
 }

@@ -28,6 +28,7 @@ mod filter_changes;
 mod filter_scene;
 pub(crate) mod filters;
 mod finding;
+pub(crate) mod findings;
 mod frictions;
 mod golden;
 mod groups;

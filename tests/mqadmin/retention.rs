@@ -377,3 +377,47 @@ fn a_topic_that_a_stopped_group_has_dropped_raises_no_alarm() {
         "{health:?}"
     );
 }
+
+#[test]
+fn a_dry_run_tells_a_script_the_shorter_time_and_what_it_removes() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    lab.ok("topic produce T --count 37");
+    lab.stored("T", 37);
+    WAIT.until("the count", || {
+        let run = lab.line("cluster alter --set fileReservedTime=0 --dry-run");
+        assert!(
+            run.status == 0 && run.err.contains("instead of 3 days"),
+            "{run:?}"
+        );
+        run.err.contains("This removes 37 messages")
+    });
+    let run = lab.line("topic alter T --retention 2h --dry-run");
+    assert!(
+        run.err
+            .contains("for 2 hours instead of 3 days. This removes 0 messages"),
+        "{run:?}"
+    );
+    lab.ok("cluster alter --set fileReservedTime=100 --dry-run");
+}
+
+#[test]
+fn the_bytes_of_a_deleted_topic_are_accounted_for_and_its_metrics_go() {
+    let lab = Lab::start(&[("metricsExporterType", "PROM")], 1);
+    lab.topic("Big", 1);
+    lab.ok("topic produce Big --count 500 --size 2000");
+    lab.stored("Big", 500);
+    let has_series = || {
+        let page =
+            super::support::runtime().block_on(crate::metrics::metrics(&lab.cluster.metrics()[1]));
+        page.contains("topic=\"Big\"")
+    };
+    assert!(has_series());
+    assert_eq!(lab.verb_json("topic top")["estimatedUnlistedBytes"], 0);
+    lab.ok("topic delete Big");
+    WAIT.until("the deleted topic's bytes", || {
+        lab.verb_json("topic top")["estimatedUnlistedBytes"].as_u64() > Some(1_000_000)
+    });
+    assert!(lab.ok("topic top").contains("belong to deleted topics"));
+    WAIT.until("the series to go", || !has_series());
+}

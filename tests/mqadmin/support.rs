@@ -151,6 +151,11 @@ impl Lab {
         serde_json::from_str(&run.out).unwrap_or_else(|error| panic!("{line}: {error}: {run:?}"))
     }
 
+    /// The same for a noun and a verb, without checking the shape.
+    pub(crate) fn verb_json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("{line} --json"))).unwrap()
+    }
+
     /// Runs a command that must fail with this status, and returns its error message. Standard output must be empty.
     pub(crate) fn fails(&self, line: &str, status: i32) -> String {
         let run = self.line(line);

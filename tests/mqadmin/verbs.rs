@@ -283,8 +283,13 @@ fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
     runtime()
         .block_on(lab.cluster.stop_role(Role::Broker(0)))
         .unwrap();
-    let found = json(&lab, &format!("topic search T -i {}", id.as_str().unwrap()));
-    assert_eq!(bodies(&found), ["kept"]);
+    // The stopped slave may not have confirmed the new master's first records. The search then warns of its index.
+    let found = lab.line(&format!(
+        "topic search T -i {} --json",
+        id.as_str().unwrap()
+    ));
+    assert_eq!(found.status, 0, "{found:?}");
+    assert_eq!(bodies(&serde_json::from_str(&found.out).unwrap()), ["kept"]);
     let folder = tempfile::tempdir().unwrap();
     lab.ok(&format!("backup {}", folder.path().display()));
     assert!(folder.path().read_dir().unwrap().count() > 0);

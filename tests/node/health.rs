@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::*;
+use crate::mqadmin::findings::{commands_of, findings_in};
 use crate::mqadmin::terminal::on_terminal;
 
 impl Machines {
@@ -80,4 +81,62 @@ fn each_lost_node_keeps_its_row_and_is_one_finding() {
         2,
         "{text}"
     );
+}
+
+#[test]
+fn a_set_that_waits_for_a_lost_node_gets_the_command_that_ends_the_wait() {
+    let mut machines = Machines::three();
+    let master = machines.master();
+    let (behind, emptied) = ((master + 1) % 3, (master + 2) % 3);
+    machines.ok("topic produce T everywhere");
+    machines.assert_health(
+        "3 of 3 nodes run. Sends work, and would survive the loss of 1 node.",
+        &[],
+    );
+    machines.node(behind).stop();
+    machines.eventually("topic produce T on-two-nodes");
+    for machine in [master, emptied] {
+        machines.node(machine).kill();
+    }
+    std::fs::remove_dir_all(machines.path(&format!("data-{emptied}/broker-a"))).unwrap();
+    for machine in [behind, emptied] {
+        machines.node(machine).spawn_again();
+    }
+    let mut health = None;
+    let command = WAIT.attempt(|| {
+        let findings = findings_in(health.insert(machines.run("cluster health --json")));
+        findings
+            .iter()
+            .flat_map(commands_of)
+            .find(|command| command.ends_with("--force"))
+    });
+    let command = command.unwrap_or_else(|| panic!("{health:?}"));
+    assert_eq!(
+        command,
+        format!("broker elect {} --force", machines.broker(behind))
+    );
+    machines.ok(&command);
+    machines.eventually("topic produce T after");
+    machines.assert_has("T", &["everywhere", "after"]);
+}
+
+#[test]
+fn a_node_is_addressed_by_its_name_and_tells_its_own_time_before_an_unset() {
+    let machines = Machines::one();
+    let name = machines.address(0);
+    machines.ok(&format!("broker alter {name} --set fileReservedTime=1"));
+    assert_says(
+        &machines.ok(&format!("broker describe {name}")),
+        &[&machines.broker(0)],
+    );
+    machines.ok("cluster alter --set fileReservedTime=168");
+    let preview = machines.run("cluster alter --unset fileReservedTime --dry-run");
+    assert_says(
+        &preview.err,
+        &[
+            "its own fileReservedTime is 1 hour, instead of 7 days",
+            "0 messages",
+        ],
+    );
+    assert_eq!(machines.broker_key(0, "fileReservedTime"), "168");
 }

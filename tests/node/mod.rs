@@ -5,6 +5,7 @@ mod full_disk;
 mod growing;
 mod health;
 mod keys;
+mod large_topic;
 mod mistakes;
 mod names;
 mod one_address;

@@ -17,7 +17,7 @@ use crate::archive_change::{ArchiveEdit, ArchiveOwner};
 use crate::catalog_change::CatalogCopyEdit;
 use crate::compat_encoding::{from_compat_form, to_compat_form};
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, Fork, LateStart, Seek};
+use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 use crate::in_flight_change::{PendingRun, Step};
 
 /// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
@@ -71,6 +71,8 @@ pub enum Change {
     DroppedTopic(DroppedTopic),
     /// An operator has moved a group, or its consumers have followed.
     Seek(Seek),
+    /// Records which messages a group has passed without getting them.
+    Jumps(Jumps),
     /// The log goes on after the loss of its end.
     Fork(Fork),
     /// A queue gets a lock holder, or loses it.
@@ -191,6 +193,7 @@ impl Change {
             | Self::LateStart(_)
             | Self::DroppedTopic(_)
             | Self::Seek(_)
+            | Self::Jumps(_)
             | Self::Fork(_)
             | Self::QueueEnds { .. } => {
                 unreachable!("it is stored in disguise")

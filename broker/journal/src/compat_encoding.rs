@@ -10,7 +10,7 @@ use minimq_archive::QueueRange;
 use crate::archive_change::ArchiveEdit;
 use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, Fork, LateStart, Seek};
+use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 
 /// The reserved group whose offsets encode `QueueEnds`. In journal snapshots written by releases up to commit
 /// `5dcdc27`, the last change deletes this group's offsets again.
@@ -21,6 +21,8 @@ const LATE_START_GROUP: &str = "minimq.lateStart";
 const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
 /// The reserved group whose `OffsetsDeleted` encodes a `Seek`.
 const SEEK_GROUP: &str = "minimq.seek";
+/// The reserved group whose `OffsetsDeleted` encodes `Jumps`.
+const JUMPS_GROUP: &str = "minimq.jumps";
 /// The reserved group whose `OffsetsDeleted` encodes a `Fork`.
 const FORK_GROUP: &str = "minimq.fork";
 /// Prefix of the filter name in a `FilterDeleted` that encodes an `ExpiryEdit`.
@@ -46,6 +48,7 @@ pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
         Change::LateStart(start) => as_text(LATE_START_GROUP, start.to_text()),
         Change::DroppedTopic(dropped) => as_text(DROPPED_TOPIC_GROUP, dropped.to_text()),
         Change::Seek(seek) => as_text(SEEK_GROUP, seek.to_text()),
+        Change::Jumps(jumps) => as_text(JUMPS_GROUP, jumps.to_text()),
         Change::Fork(fork) => as_text(FORK_GROUP, fork.to_text()),
         Change::Expiry(edit) => {
             Change::FilterDeleted(format!("{EXPIRY_PREFIX}{}", edit.to_text()), 0)
@@ -91,6 +94,7 @@ pub(crate) fn from_compat_form(stored: &Change) -> Option<Change> {
             LATE_START_GROUP => Change::LateStart(LateStart::parse(text)?),
             DROPPED_TOPIC_GROUP => Change::DroppedTopic(DroppedTopic::parse(text)?),
             SEEK_GROUP => Change::Seek(Seek::parse(text)?),
+            JUMPS_GROUP => Change::Jumps(Jumps::parse(text)?),
             FORK_GROUP => Change::Fork(Fork::parse(text)?),
             _ => return None,
         },

@@ -103,6 +103,48 @@ impl Seek {
     }
 }
 
+/// A group has jumped in some queues of a topic, by a seek or by its choice of a start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Jumps {
+    pub group: String,
+    pub topic: String,
+    pub queues: Vec<QueueJump>,
+}
+
+/// A jump forwards skips the messages in between. After a jump back, no message from `to` on counts as skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueJump {
+    pub queue_id: i32,
+    pub from: i64,
+    pub to: i64,
+}
+
+impl Jumps {
+    /// Encodes the change as three lines: the jumps as `ID:FROM:TO`, topic and group.
+    pub(crate) fn to_text(&self) -> String {
+        let text_of = |jump: &QueueJump| format!("{}:{}:{}", jump.queue_id, jump.from, jump.to);
+        let jumps = Vec::from_iter(self.queues.iter().map(text_of)).join(" ");
+        format!("{jumps}\n{}\n{}", self.topic, self.group)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let parse_jump = |text: &str| {
+            let mut numbers = text.split(':');
+            Some(QueueJump {
+                queue_id: numbers.next()?.parse().ok()?,
+                from: numbers.next()?.parse().ok()?,
+                to: numbers.next()?.parse().ok()?,
+            })
+        };
+        let mut lines = text.splitn(3, '\n');
+        Some(Self {
+            queues: (lines.next()?.split_whitespace().map(parse_jump)).collect::<Option<_>>()?,
+            topic: lines.next()?.to_owned(),
+            group: lines.next()?.to_owned(),
+        })
+    }
+}
+
 /// A point from which a master has continued a log that had once been longer. Consumers may have read the lost messages,
 /// whose queue offsets are now given to others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -221,6 +221,12 @@ impl KeyOverlay {
             };
             answer.origins.insert(key.name.to_owned(), origin);
         });
+        self.config.with_overlay(&[]).show(&mut |key, value| {
+            let own = value.filter(|_| self.config.is_overlaid(key.name));
+            answer
+                .own_values
+                .extend(own.map(|value| (key.name.to_owned(), value)));
+        });
         answer
     }
 }

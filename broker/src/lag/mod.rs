@@ -45,6 +45,8 @@ pub(crate) struct Measurement<'g> {
     pub(crate) messages: i64,
     /// Recent arrival and consumption, from the lag history.
     pub(crate) flow: Option<Flow>,
+    /// The time for which this master has seen no activity of the group.
+    pub(crate) idle_ms: Option<i64>,
     /// The age of the oldest waiting message, once [`fill_oldest_message_ages`] has found it.
     pub(crate) age_ms: Option<i64>,
     /// The backlog of each queue that has a lag.
@@ -70,22 +72,34 @@ impl<'g> Measurement<'g> {
             at_ms: broker.clock.now_ms(),
             total_messages: backlogs.iter().map(|backlog| backlog.end).sum(),
             lag: backlogs.iter().map(|backlog| backlog.messages).sum(),
+            expired: backlogs.iter().map(|backlog| backlog.expired).sum(),
         };
         backlogs.retain(|backlog| backlog.messages > 0);
         let live_subscription = broker.clients.subscription(group, &topic);
-        let (flow, filter) = broker.lag_history.update(group, &topic, |series| {
-            // The history remembers the filter, so that it is still known while the group is offline.
-            if let Some((_, subscription)) = &live_subscription {
-                series.filter = subscription.as_ref().and_then(|known| known.filter.clone());
-            }
-            (series.add_sample(sample), series.filter.clone())
-        });
+        let (flow, filter, active_ms) =
+            broker
+                .positions
+                .lag_history
+                .update(group, &topic, |series| {
+                    // The history remembers the filter, so that it is still known while the group is offline.
+                    if let Some((_, subscription)) = &live_subscription {
+                        series.filter =
+                            subscription.as_ref().and_then(|known| known.filter.clone());
+                        series.active_ms = Some(sample.at_ms);
+                    }
+                    (
+                        series.add_sample(sample),
+                        series.filter.clone(),
+                        series.active_ms,
+                    )
+                });
         Some(Self {
             group,
             topic,
             queues,
             messages: sample.lag,
             flow,
+            idle_ms: active_ms.map(|active_ms| (sample.at_ms - active_ms).max(0)),
             age_ms: backlogs.is_empty().then_some(0),
             backlogs,
             filter,
@@ -103,5 +117,5 @@ pub(crate) fn sample_all(broker: &Broker) {
             }
         }
     }
-    broker.lag_history.forget_unsampled(round_ms);
+    broker.positions.lag_history.forget_unsampled(round_ms);
 }

@@ -47,8 +47,18 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         }
     }
     let mut family = series.family(
+        "minimq_quota_stored_bytes",
+        "Estimated bytes in the log of a topic with the quota log.bytes",
+    )?;
+    for quota in &quotas {
+        if let Some(bytes) = quota.stored {
+            family.add(labels(quota), bytes)?;
+        }
+    }
+    drop(family);
+    let mut family = series.family(
         "minimq_quota_limit",
-        "Messages or bytes that a quota allows per second",
+        "Messages or bytes that a quota allows per second, or bytes in the log",
     )?;
     quotas
         .iter()

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::base::{Mutex, Refusal};
 
+use super::log_bytes::MEASURE_INTERVAL;
 use super::{Owner, QuotaKind};
 
 /// The bucket's capacity is the tokens of this much time. A burst can therefore exceed the limit by 2.5 %, averaged
@@ -26,7 +27,6 @@ pub(super) struct Meter {
     /// The kind of entity that has the quota. `name` is that entity's name.
     owner: Owner,
     name: String,
-    /// What is limited: messages sent, bytes sent, or messages consumed.
     pub(super) key: QuotaKind,
     bucket: Mutex<Bucket>,
 }
@@ -44,6 +44,18 @@ struct Bucket {
     limited_requests: i64,
     dropped_oneway_sends: i64,
     last_limited: Option<Instant>,
+    /// Only for `log.bytes`, which ignores the balance.
+    log_size: Option<LogSize>,
+}
+
+/// A topic's bytes in the log.
+#[derive(Debug)]
+struct LogSize {
+    /// The last estimate, plus the sends since.
+    bytes: i64,
+    measured_at: Option<Instant>,
+    /// The factor by which a sample of the queue files differs from the estimate.
+    correction: f64,
 }
 
 fn capacity(limit: i64) -> f64 {
@@ -82,6 +94,11 @@ impl Meter {
             limited_requests: 0,
             dropped_oneway_sends: 0,
             last_limited: None,
+            log_size: (key == QuotaKind::LogBytes).then_some(LogSize {
+                bytes: 0,
+                measured_at: None,
+                correction: 1.0,
+            }),
         };
         Self {
             owner,
@@ -104,10 +121,36 @@ impl Meter {
         }
     }
 
+    /// Whether the caller has to estimate the topic's size. Only one caller is told so in each interval.
+    pub(super) fn starts_measuring(&self, now: Instant) -> bool {
+        let mut bucket = self.bucket.lock();
+        let is_due = |size: &&mut LogSize| {
+            size.measured_at
+                .is_none_or(|at| now - at >= MEASURE_INTERVAL)
+        };
+        let due = bucket.log_size.as_mut().filter(is_due);
+        due.map(|size| size.measured_at = Some(now)).is_some()
+    }
+
+    pub(super) fn set_stored(&self, estimate: i64) {
+        if let Some(size) = &mut self.bucket.lock().log_size {
+            size.bytes = (estimate as f64 * size.correction) as i64;
+        }
+    }
+
+    pub(super) fn set_correction(&self, correction: f64) {
+        if let Some(size) = &mut self.bucket.lock().log_size {
+            size.correction = correction;
+        }
+    }
+
     /// How long it takes to pay the debt, if there is one.
     fn time_to_repay_debt(&self, now: Instant) -> Option<Duration> {
         let mut bucket = self.bucket.lock();
         bucket.refill(now);
+        if let Some(size) = &bucket.log_size {
+            return (size.bytes >= bucket.limit).then_some(MEASURE_INTERVAL);
+        }
         (bucket.balance < 0.0)
             .then(|| Duration::from_secs_f64(-bucket.balance / bucket.limit as f64))
     }
@@ -123,6 +166,9 @@ impl Meter {
         bucket.add(reserved as f64 - used as f64);
         bucket.used += used as i64;
         bucket.recent[0] += used as i64;
+        if let Some(size) = &mut bucket.log_size {
+            size.bytes += used as i64;
+        }
     }
 
     pub(super) fn usage(&self, now: Instant) -> QuotaUsage {
@@ -135,6 +181,7 @@ impl Meter {
         usage.limit = bucket.limit;
         usage.rate = bucket.recent[1..].iter().sum::<i64>() as f64 / RATE_SECONDS as f64;
         usage.used = bucket.used;
+        usage.stored = bucket.log_size.as_ref().map(|size| size.bytes);
         usage.limited = bucket.limited_requests;
         usage.dropped = bucket.dropped_oneway_sends;
         usage.limited_ago_ms = bucket
@@ -188,13 +235,18 @@ impl Exceeded {
     /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
     pub(crate) fn to_refusal(&self) -> Refusal {
         let meter = &self.meter;
+        let outlook = match meter.key {
+            QuotaKind::LogBytes => {
+                ": raise it, or wait until the topic's oldest log files expire".to_owned()
+            }
+            _ => format!(" per second: try again in {} ms", self.wait_ms()),
+        };
         let remark = format!(
-            "{} {} has used up its quota {}={} per second: try again in {} ms",
+            "{} {} has used up its quota {}={}{outlook}",
             meter.owner.noun(),
             meter.name,
             meter.key.attribute().key,
             meter.limit(),
-            self.wait_ms()
         );
         Refusal::new(response::FLOW_CONTROL, remark).with_kind(RefusalKind::Quota)
     }

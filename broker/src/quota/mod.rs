@@ -1,8 +1,10 @@
 //! Rate limits for topics, consumer groups and accounts (the quota's "owner"). A limit is an attribute of its owner in
 //! the broker's metadata tables, while usage is tracked only in this broker's memory. `meter` is the token bucket of
-//! one quota, `sending` applies quotas to sends, and `consuming` to pull and POP requests.
+//! one quota, `sending` applies quotas to sends, `consuming` to pull and POP requests, and `log_bytes` limits a
+//! topic's size instead of a rate.
 
 mod consuming;
+mod log_bytes;
 mod meter;
 mod sending;
 
@@ -10,8 +12,9 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{Attributes, QuotaUsage};
 use minimq_protocol::internal::attributes::{
-    Attribute, CONSUME_RATE, Owner, SEND_BYTES, SEND_RATE,
+    Attribute, CONSUME_RATE, LOG_BYTES, Owner, SEND_BYTES, SEND_RATE,
 };
+use minimq_store::Store;
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Refusal, RwLock};
@@ -32,16 +35,23 @@ enum QuotaKind {
     SendRate,
     SendBytes,
     ConsumeRate,
+    LogBytes,
 }
 
 impl QuotaKind {
-    const ALL: [Self; 3] = [Self::SendRate, Self::SendBytes, Self::ConsumeRate];
+    const ALL: [Self; 4] = [
+        Self::SendRate,
+        Self::SendBytes,
+        Self::ConsumeRate,
+        Self::LogBytes,
+    ];
 
     fn attribute(self) -> Attribute {
         match self {
             Self::SendRate => SEND_RATE,
             Self::SendBytes => SEND_BYTES,
             Self::ConsumeRate => CONSUME_RATE,
+            Self::LogBytes => LOG_BYTES,
         }
     }
 }
@@ -52,13 +62,15 @@ type MetersByName = HashMap<String, Arc<Meter>>;
 pub(crate) struct Quotas {
     /// Gives access to the metadata tables, and writes their changes to the commit log.
     log: Arc<Log>,
+    store: Arc<Store>,
     meters: RwLock<HashMap<(Owner, QuotaKind), MetersByName>>,
 }
 
 impl Quotas {
-    pub(crate) fn new(log: Arc<Log>) -> Self {
+    pub(crate) fn new(log: Arc<Log>, store: Arc<Store>) -> Self {
         Self {
             log,
+            store,
             meters: RwLock::default(),
         }
     }
@@ -95,6 +107,9 @@ impl Quotas {
             meters.entry(name.to_owned()).or_insert(new).clone()
         });
         meter.set_limit(limit);
+        if kind == QuotaKind::LogBytes {
+            self.measure_if_due(name, &meter);
+        }
         Some(meter)
     }
 

@@ -1,5 +1,4 @@
-//! Applies the send quotas of topics and accounts, in messages and in bytes per second. Each quota is a token bucket
-//! (`Meter`).
+//! Applies the send quotas of topics and accounts, and the limits on the sizes of topics.
 
 use std::sync::Arc;
 
@@ -14,8 +13,11 @@ use super::{Owner, QuotaKind, Quotas};
 /// Bytes of each message's properties that are not charged, because client libraries add some properties automatically.
 const FREE_PROPERTY_BYTES: usize = 512;
 
+/// The fixed fields of a record with IPv4 addresses.
+const RECORD_HEADER_BYTES: usize = 91;
+
 /// The quotas for the sends of one account to one topic.
-pub(crate) struct SendQuotas([Option<Arc<Meter>>; 4]);
+pub(crate) struct SendQuotas([Option<Arc<Meter>>; 5]);
 
 impl Quotas {
     /// Returns the quotas that apply when `account` sends to `topic`, or `None` if there are none.
@@ -33,6 +35,7 @@ impl Quotas {
         let meters = [
             topic_meter(QuotaKind::SendRate),
             topic_meter(QuotaKind::SendBytes),
+            topic_meter(QuotaKind::LogBytes),
             account_meter(QuotaKind::SendRate),
             account_meter(QuotaKind::SendBytes),
         ];
@@ -51,15 +54,21 @@ impl SendQuotas {
     /// Charges a validated send of `count` messages to each quota.
     pub(crate) fn charge(&self, header: &SendMessageRequest<'_>, body: &[u8], count: usize) {
         for meter in self.0.iter().flatten() {
-            let amount = if meter.key == QuotaKind::SendBytes {
-                charged_bytes(header, body)
-            } else {
-                count
+            let amount = match meter.key {
+                QuotaKind::SendBytes => charged_bytes(header, body),
+                QuotaKind::LogBytes => stored_bytes(header, body, count),
+                QuotaKind::SendRate | QuotaKind::ConsumeRate => count,
             };
             // The arguments are the reserved tokens to refund and the used tokens to charge. Sends reserve none.
             meter.settle(0, amount);
         }
     }
+}
+
+/// About the size of a send's records.
+fn stored_bytes(header: &SendMessageRequest<'_>, body: &[u8], count: usize) -> usize {
+    let property_bytes = header.properties.map_or(0, str::len);
+    body.len() + count * (RECORD_HEADER_BYTES + header.topic.len() + property_bytes)
 }
 
 fn charged_bytes(header: &SendMessageRequest<'_>, body: &[u8]) -> usize {

@@ -2,7 +2,7 @@
 //! producers and consumers (`ClientManageProcessor` of RocketMQ 4.9.8). A *member* is one client connection in a
 //! producer or consumer group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
@@ -16,6 +16,7 @@ use minimq_protocol::header::{
     GetConsumerConnectionListRequest, GetConsumerListByGroupRequest,
     GetProducerConnectionListRequest, QueryTopicConsumeByWhoRequest, UnregisterClientRequest,
 };
+use minimq_protocol::internal::clients::{ClientList, ConnectedClient};
 use minimq_protocol::internal::{COMPARE_FIELD, MISMATCH_FIELD};
 use minimq_protocol::subscription::is_tag_type;
 use minimq_remoting::internal::source_of;
@@ -207,6 +208,55 @@ pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Ri
         .map(|(group, members)| (group, members.iter().map(info).collect()))
         .collect();
     Ok(success(request).with_body(ProducerTableInfo { data }.to_wire()))
+}
+
+/// Returns each client with its account and groups (code 31142). A caller that may not inspect the cluster sees only those
+/// of its own account.
+pub(crate) fn all_clients(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+    let sees_all = rights.allows([AccessLevel::Inspect.on_cluster()]);
+    let mut clients = BTreeMap::new();
+    let mut add = |group: &str,
+                   members: Vec<Member>,
+                   groups_of: fn(&mut ConnectedClient) -> &mut Vec<String>| {
+        for member in Member::deduplicated(members) {
+            if sees_all || member.rights.is_same_account(rights) {
+                let key = (member.client_id.clone(), member.address);
+                let groups = groups_of(
+                    clients
+                        .entry(key)
+                        .or_insert_with(|| connected_client(&member)),
+                );
+                groups.push(group.to_owned());
+            }
+        }
+    };
+    for (group, members) in broker.clients.all_producers() {
+        add(&group, members, |client| &mut client.producer_groups);
+    }
+    for group in BTreeSet::from_iter(broker.clients.consumer_groups()) {
+        add(&group, broker.clients.members_of(&group), |client| {
+            &mut client.consumer_groups
+        });
+    }
+    let mut list = ClientList::default();
+    list.clients.extend(clients.into_values());
+    Ok(success(request).with_body(list.to_wire()))
+}
+
+fn connected_client(member: &Member) -> ConnectedClient {
+    let mut client = ConnectedClient::default();
+    client.account = member
+        .rights
+        .caller()
+        .map(|caller| caller.name().to_owned());
+    client.addr = member.address.to_string();
+    client.client_id = member.client_id.to_string();
+    client.language = member.language.name().unwrap_or_default().to_owned();
+    client.version = match &member.library_version {
+        Some(version) => version.to_string(),
+        None => minimq_protocol::version::name(member.version).into_owned(),
+    };
+    client
 }
 
 /// Returns the groups that subscribe to a topic or have offsets in it (code 300).

@@ -49,6 +49,7 @@ pub(crate) fn move_queue_offset(
                 .retries
                 .dead_letter(group, position, Attempts::OneMore, DEAD_LETTER_REASON)?;
     }
+    let target = [(queue_id, header.to)].into();
     let change = if let Some(cursor) = broker
         .positions
         .receive_stats(group, topic, queue_id)
@@ -66,9 +67,13 @@ pub(crate) fn move_queue_offset(
             vec![Step::Reset(header.to)]
         };
         let steps = steps.into_iter().map(|step| (queue_id, step)).collect();
-        durability.for_change_ending_at(broker.receives.move_pop_position(group, topic, steps)?)
+        durability.for_change_ending_at(
+            broker
+                .receives
+                .move_pop_position(group, topic, &target, steps)?,
+        )
     } else {
-        seek(broker, (group, topic), &[(queue_id, header.to)].into())?
+        seek(broker, (group, topic), &target)?
     };
     // Send the members an ordinary reset notification that lists only this queue.
     let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);

@@ -212,6 +212,11 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         let queue = MessageQueue::new(topic_name, &broker.identity.name, queue_id);
         table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
+    let targets = QueueOffsets::from_iter(
+        table
+            .iter()
+            .map(|(queue, offset)| (queue.queue_id, *offset)),
+    );
     let is_receive_mode = broker.receives.receive_mode(group, topic_name).is_some();
     // The group is configured for receive mode, or has used it.
     let change = if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
@@ -222,6 +227,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         durability.for_change_ending_at(receives.move_pop_position(
             group,
             topic_name,
+            &targets,
             steps.collect(),
         )?)
     } else if broker.clients.broadcasts(group) {
@@ -237,10 +243,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
             ),
         ));
     } else {
-        let targets = table
-            .iter()
-            .map(|(queue, offset)| (queue.queue_id, *offset));
-        seek(broker, (group, topic_name), &targets.collect())?
+        seek(broker, (group, topic_name), &targets)?
     };
     let body = ResetOffsetBody {
         offset_table: table,

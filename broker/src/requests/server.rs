@@ -399,6 +399,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::COUNT_REMAINS => cx.run_blocking(command, remains::count),
         request::GET_HELD_PULLS => cx.run_blocking_with_rights(command, admin::held_pulls),
         request::GET_GROUP_LAGS => cx.run_blocking_with_rights(command, admin::group_lags),
+        request::GET_CLIENTS => cx.run_blocking_with_rights(command, clients::all_clients),
         request::GET_TOPIC_USAGE => cx.run_blocking_with_rights(command, admin::topic_usage),
         request::GET_QUEUE_LOCKS => cx.run_blocking_with_rights(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),

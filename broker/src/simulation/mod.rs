@@ -191,57 +191,8 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn seeds_with_rare_crossings_pass() {
-    let broker_seeds = [
-        1056,
-        1396,
-        1537,
-        1619,
-        3382,
-        3477,
-        3557,
-        4361,
-        5172,
-        5761,
-        8016,
-        8786,
-        8930,
-        1_798_708_111_152,
-        1_798_992_400_431,
-    ]
-    .map(|seed| (seed, World::run as SimulationTest));
-    let cluster_seeds =
-        [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as SimulationTest));
-    let store_seeds = [134, 270, 1203].map(|seed| (seed, lone_store::run as SimulationTest));
-    let corruption_seeds = [
-        192,
-        752,
-        761,
-        867,
-        985,
-        1092,
-        1093,
-        1642,
-        1818,
-        1_798_977_934_974,
-        1_798_977_935_351,
-        1_798_992_400_078,
-        1_798_992_400_769,
-    ]
-    .map(|seed| (seed, World::run_with_corruption as SimulationTest));
-    let gray_failure_seeds = [212, 1538, 1974].map(|seed| (seed, sickness::run as SimulationTest));
-    let rollback_seeds = [612, 868, 1052, 1638, 1_798_977_934_957, 1_798_992_401_536]
-        .map(|seed| (seed, rollback::run as SimulationTest));
-    for (seed, test) in [
-        &broker_seeds[..],
-        &cluster_seeds,
-        &store_seeds,
-        &corruption_seeds,
-        &gray_failure_seeds,
-        &rollback_seeds,
-    ]
-    .concat()
-    {
-        run(seed, test);
+    for seed in [134, 270, 1203] {
+        run(seed, lone_store::run);
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         late_starts,
         dropped_topics,
         seeks,
+        skips,
         forks: _,
         locks,
         delay,
@@ -67,6 +68,7 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         .chain(late_starts.snapshot_items())
         .chain(dropped_topics.snapshot_items())
         .chain(seeks.snapshot_items())
+        .chain(skips.snapshot_items())
         .chain(in_flight.snapshot_items(usize::MAX))
         .flatten()
         .chain(timers.changes())

@@ -4,7 +4,8 @@
 //! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
 //! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
 //!   (topics that a group no longer subscribes to), `late_starts` (groups that began after a topic's first
-//!   message), `seeks` (that consumers have yet to follow), and `forks` (where the log has lost its end).
+//!   message), `seeks` (that consumers have yet to follow), `skips` (the messages that a group has jumped over),
+//!   and `forks` (where the log has lost its end).
 //! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
 //! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
 //!   `ages` (which allows for timestamps from a wrong clock).
@@ -35,6 +36,7 @@ mod offsets;
 mod ranges;
 mod retention_hours;
 mod seeks;
+mod skips;
 mod table;
 mod tables;
 mod topics;
@@ -59,14 +61,15 @@ pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
     ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, Fork, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, RetentionPeriod, Seek,
-    Step, TIMERS_PER_BLOCK,
+    ExpiryEdit, Fork, Jumps, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
+    RetentionPeriod, Seek, Step, TIMERS_PER_BLOCK,
 };
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
 pub(crate) use retention_hours::topic_retention_hours;
 pub(crate) use seeks::seek_changes;
+pub(crate) use skips::jump_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
 pub use topics::TopicTable;

@@ -59,6 +59,16 @@ impl<V: Clone> NestedMap<V> {
             .insert(inner, value);
     }
 
+    /// Changes a value, which starts as the default.
+    pub(super) fn update(&self, outer: &str, inner: &str, change: impl FnOnce(&mut V))
+    where
+        V: Default,
+    {
+        let mut all = self.0.write();
+        let values = all.entry(outer.to_owned()).or_default();
+        change(values.entry(inner.to_owned()).or_default());
+    }
+
     pub(super) fn remove(&self, outer: &str, inner: &str) {
         let mut all = self.0.write();
         if let Some(values) = all.get_mut(outer) {

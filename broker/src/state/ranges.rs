@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Maps each range's start to its exclusive end. No two ranges overlap or are adjacent.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Ranges(BTreeMap<i64, i64>);
 
 impl FromIterator<Range<i64>> for Ranges {
@@ -56,6 +56,14 @@ impl Ranges {
     /// Removes the ranges that lie entirely below `number`. A range that contains `number` is kept whole.
     pub(crate) fn forget_below(&mut self, number: i64) {
         self.0.retain(|_, end| *end > number);
+    }
+
+    /// Removes `number` and all that are larger.
+    pub(crate) fn remove_from(&mut self, number: i64) {
+        self.0.split_off(&number);
+        if let Some(end) = self.0.values_mut().next_back() {
+            *end = number.min(*end);
+        }
     }
 
     /// The end of the last range, or 0.

@@ -26,6 +26,7 @@ use super::locks::{QueueLock, QueueLocks};
 use super::low_watermarks::LowWatermarks;
 use super::offsets::{OffsetTable, QueueOffsets};
 use super::seeks::Seeks;
+use super::skips::Skips;
 use super::topics::TopicTable;
 
 /// The tables. Services read them, and change them through the journal.
@@ -46,6 +47,7 @@ pub(crate) struct Tables {
     /// Topics for which a group has offsets although it no longer subscribes to them.
     pub(crate) dropped_topics: DroppedTopics,
     pub(crate) seeks: Seeks,
+    pub(crate) skips: Skips,
     pub(crate) forks: Forks,
     pub(crate) locks: Arc<QueueLocks>,
     /// How far each delay level has been delivered.
@@ -76,6 +78,7 @@ impl Tables {
             late_starts: LateStarts::default(),
             dropped_topics: DroppedTopics::default(),
             seeks: Seeks::default(),
+            skips: Skips::default(),
             forks: Forks::default(),
             locks: Arc::default(),
             delay: Arc::default(),
@@ -97,6 +100,7 @@ impl Tables {
                 self.late_starts.remove_topic(&topic);
                 self.dropped_topics.remove_topic(&topic);
                 self.seeks.remove_topic(&topic);
+                self.skips.remove_topic(&topic);
                 self.low_watermarks.topic_deleted(&topic);
                 self.archived.delete_topic(&topic);
                 self.in_flight.forget(None, Some(&topic));
@@ -131,11 +135,13 @@ impl Tables {
                 self.late_starts.remove(&group, topic.as_deref());
                 self.dropped_topics.remove(&group, topic.as_deref());
                 self.seeks.remove(&group, topic.as_deref());
+                self.skips.remove(&group, topic.as_deref());
                 self.in_flight.forget(Some(&group), topic.as_deref());
             }
             Change::LateStart(start) => self.late_starts.set(start),
             Change::DroppedTopic(dropped) => self.dropped_topics.set(dropped),
             Change::Seek(seek) => self.seeks.apply(seek),
+            Change::Jumps(jumps) => self.skips.apply(jumps),
             Change::Fork(fork) => self.forks.add(fork),
             Change::Lock {
                 group,
@@ -249,6 +255,7 @@ impl Tables {
             .chain(self.late_starts.snapshot_items())
             .chain(self.dropped_topics.snapshot_items())
             .chain(self.seeks.snapshot_items())
+            .chain(self.skips.snapshot_items())
             .chain(
                 self.forks
                     .all()
@@ -321,6 +328,7 @@ impl Tables {
         self.late_starts.swap(&other.late_starts);
         self.dropped_topics.swap(&other.dropped_topics);
         self.seeks.swap(&other.seeks);
+        self.skips.swap(&other.skips);
         self.forks.swap(&other.forks);
         self.locks.swap(&other.locks);
         self.delay.replace(other.delay.to_wrapper());

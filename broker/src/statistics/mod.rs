@@ -265,6 +265,14 @@ impl Stats {
         self.remove_keys_where(|key| key.split('@').any(|part| part == topic));
     }
 
+    pub(crate) fn forget_topics_unless(&self, exists: impl Fn(&str) -> bool) {
+        for (topic, _) in self.puts.all() {
+            if !exists(&topic) {
+                self.topic_deleted(&topic);
+            }
+        }
+    }
+
     /// Removes the statistics of a group.
     pub fn group_deleted(&self, group: &str) {
         self.remove_keys_where(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));

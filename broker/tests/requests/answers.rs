@@ -216,6 +216,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::GET_QUEUE_LOCKS, &[]),
     (request::GET_GROUP_LAGS, &[]),
     (request::GET_TOPIC_USAGE, &[]),
+    (request::GET_CLIENTS, &[]),
     (request::GET_WAITING_MESSAGES, &["topic", "maxNum"]),
     (request::DEPLOY_FILTER, &["name", "version"]),
     (request::DELETE_FILTER, &["name", "version"]),

@@ -257,6 +257,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(GET_MIXED_SUBSCRIPTIONS), 0),
         (Command::request(GET_HELD_PULLS), 0),
         (Command::request(GET_QUEUE_LOCKS), 0),
+        (Command::request(GET_CLIENTS), 0),
         (Command::request(GET_GROUP_LAGS).with_body("{}"), 0),
         (Command::request(GET_TOPIC_USAGE).with_body("{}"), 0),
         (

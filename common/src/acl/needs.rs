@@ -286,8 +286,12 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Entries(Describe), OtherAccounts(Inspect)],
         },
         RequirementRow {
-            what: "connected producers",
-            codes: &[GET_PRODUCER_CONNECTION_LIST, GET_ALL_PRODUCER_INFO],
+            what: "connected producers and clients",
+            codes: &[
+                GET_PRODUCER_CONNECTION_LIST,
+                GET_ALL_PRODUCER_INFO,
+                GET_CLIENTS,
+            ],
             requirements: &[OtherAccounts(Inspect)],
         },
         RequirementRow {

@@ -2,6 +2,7 @@
 //! prints its report, and returns the exit status. A command is either one word, as in RocketMQ (`deleteTopic`), or a
 //! noun and a verb (`topic delete`).
 
+use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
@@ -9,6 +10,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use super::dispatch::{Invocation, resolve};
 use super::help;
+use super::node_names::{BROKER_ARGUMENT, broker_of_named_node};
 use super::unused_options::ineffective_option_warnings;
 use crate::commands::nouns::{self, Noun};
 use crate::connection::context::Context;
@@ -143,7 +145,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         .filter(|_| confirmation::should_ask(&common))
     {
         if !is_rocketmq_style {
-            precheck_report = precheck(call, &matches)?;
+            precheck_report = precheck(call, &line, &matches)?;
         }
         // What the command would delete does not exist, so there is nothing to confirm or run.
         if precheck_report.has_found_nothing() {
@@ -162,7 +164,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
     for warning in ineffective_option_warnings(spec.run.mode(), &common, &line) {
         warn(&format!("mqadmin {}: warning: {warning}", call.name));
     }
-    let report = execute(call, common, &matches, with_dry_run_plan)?;
+    let report = execute(call, common, &line, &matches, with_dry_run_plan)?;
     print(&report.to_string_in(form, false))?;
     // The precheck's warnings were printed above.
     Ok(report.without_warnings(precheck_report.warnings()))
@@ -180,12 +182,12 @@ fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, F
 
 /// Runs the command as a dry run first, so that the user is not asked to confirm a command that would fail, for example
 /// on a mistyped name.
-fn precheck(call: &Invocation<'_>, matches: &ArgMatches) -> Outcome {
+fn precheck(call: &Invocation<'_>, line: &[String], matches: &ArgMatches) -> Outcome {
     let common = CommonArgs {
         dry_run: true,
         ..common_args(call.spec, matches)?
     };
-    execute(call, common, matches, |_, report| report)
+    execute(call, common, line, matches, |_, report| report)
 }
 
 /// Prints warnings and errors, and returns the exit status.
@@ -237,6 +239,7 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
 fn execute(
     call: &Invocation<'_>,
     common: CommonArgs,
+    line: &[String],
     matches: &ArgMatches,
     finish_report: fn(&Context, Report) -> Report,
 ) -> Outcome {
@@ -248,15 +251,26 @@ fn execute(
     let outcome = runtime.block_on(async {
         let tls = TlsKeys::from_args(&common)?;
         let cx = Context::connect(common, &tls).await?;
+        let mut matches = matches.clone();
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
+            if let Some(clusters) = &clusters
+                && let Ok(Some(name)) = matches.try_get_one::<String>(BROKER_ARGUMENT)
+                && let Some(addr) = broker_of_named_node(&cx, clusters, name).await
+            {
+                let as_address = move |_: &str| Ok::<_, Infallible>(addr.clone());
+                matches = parse(call.parser().mut_args(|arg| match arg.get_id() == BROKER_ARGUMENT {
+                    true => arg.value_parser(as_address.clone()),
+                    false => arg,
+                }), line)?;
+            }
             // Keep the cluster list for the command's first lookup, unless it could go stale while the command waits
             // for a confirmation or runs without end.
             if call.spec.confirmation.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
                 cx.prefetched_clusters.replace(clusters);
             }
         }
-        let outcome = run_and_collect_warnings(call.spec, &cx, matches).await.map(|report| finish_report(&cx, report));
+        let outcome = run_and_collect_warnings(call.spec, &cx, &matches).await.map(|report| finish_report(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
             // A topic also has no route while all its broker sets are down. Look for sets that are down, which records
             // them as unreached. An error here would add nothing to the command's own.
@@ -313,8 +327,9 @@ fn confirm(
         .get_arguments()
         .filter(|option| is_command_specific(option) && takes_value(option))
         .filter_map(|option| {
-            let value = matches.get_raw(option.get_id().as_str())?.next()?;
-            Some(format!("{}={}", name_of(option), value.display()))
+            let values = matches.get_raw(option.get_id().as_str())?;
+            let values = Vec::from_iter(values.map(|value| value.to_string_lossy()));
+            Some(format!("{}={}", name_of(option), values.join(" ")))
         })
         .chain(
             common

@@ -39,6 +39,8 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
+    /// Whether the client has an account or a saved context, so that the name servers' addresses are not enough.
+    pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
     /// Collects warnings and unreachable broker sets, which are reported when the command ends.
@@ -67,13 +69,18 @@ impl Context {
         let mut builder = builder_inside_server()
             .name_servers(servers)
             .tls(tls.client());
-        if let Some(account) = credentials::find(&common)? {
+        let account = credentials::find(&common)?;
+        let needs_context = account.is_some() || common.saved.is_some();
+        if let Some(account) = account {
             builder = builder.credentials(account);
         }
         if let Some(timeout) = common.timeout {
             builder = builder.request_timeout(timeout).connect_timeout(timeout);
         }
-        Ok(Self::new(builder.build().await?, Rc::new(common)))
+        Ok(Self {
+            needs_context,
+            ..Self::new(builder.build().await?, Rc::new(common))
+        })
     }
 
     /// Queries the name servers once before a command connects to an explicit broker address (option `-b`). From the
@@ -100,11 +107,15 @@ impl Context {
         let mut builder = builder_inside_server()
             .name_servers(name_servers)
             .tls(TlsKeys(tls.into_iter().collect()).client());
+        let needs_context = account.is_some();
         if let Some(account) = account {
             builder = builder.credentials(account);
         }
         let client = builder.build().await.map_err(|error| error.to_string())?;
-        Ok(Self::new(client, Rc::default()))
+        Ok(Self {
+            needs_context,
+            ..Self::new(client, Rc::default())
+        })
     }
 
     pub(crate) fn new(client: Client, common: Rc<CommonArgs>) -> Self {
@@ -120,6 +131,7 @@ impl Context {
             client,
             form: common.output_format(),
             dry_run: common.dry_run,
+            needs_context: false,
             planned_resizes: Rc::default(),
             reach: Rc::default(),
             prefetched_clusters: Rc::default(),
@@ -129,7 +141,10 @@ impl Context {
 
     /// The context for another operation, which collects its own unreached sets and planned requests.
     pub(crate) fn fresh(&self) -> Self {
-        Self::new(self.client.clone(), self.common.clone())
+        Self {
+            needs_context: self.needs_context,
+            ..Self::new(self.client.clone(), self.common.clone())
+        }
     }
 
     /// An admin client for slow requests. Its timeout is `--timeout`, or else `default_timeout`.

@@ -11,6 +11,7 @@ use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct Topology {
     /// The registered brokers. Each cluster's list of sets also has those that are down, unless an operator has retired
     /// (removed) them.

@@ -71,8 +71,11 @@ impl Action {
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.issue()?;
+        // A user and TLS come from the reader's context, which -n would switch off.
+        let name_servers =
+            (!site.cx.needs_context).then(|| site.cx.client.name_servers().join(";"));
         let line = self
-            .command_line(fields, &site.cx.client.name_servers().join(";"))
+            .command_line(fields, name_servers.as_deref())
             .iter()
             .map(|word| quoted(word))
             .collect::<Vec<_>>()
@@ -88,7 +91,7 @@ impl Action {
                 button.main.danger[self.kind.is_destructive()] { (self.title.replace(" a ", " the ")) }
                 a.button href=(self.back_url(fields)) { "Cancel" }
             }
-            p.dim { "The same command in a shell:" }
+            p.dim { "The same command in a shell" @if site.cx.needs_context { " whose context is this cluster" } ":" }
             pre tabindex="0" { "mqadmin " (line) }
         })
     }

@@ -111,6 +111,7 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
         @if all.is_empty() && diagnosis.failures.is_empty() {
             (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(diagnosis.broker_count as i64, diagnosis.state.noun())) ", and all groups and filters." } }))
         }
+        @for part in &diagnosis.hidden { p.dim { "Not examined with this account: " bdi { (part.subject) } "." } }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
             (render_kind_section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
             @if let Some(finding) = kind.get(MAX_FINDINGS_PER_KIND) {

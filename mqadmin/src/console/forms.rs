@@ -398,9 +398,10 @@ pub(super) fn find(path: &str) -> Result<&'static Action, Failure> {
 
 impl Action {
     /// The command line that does the same as this action.
-    pub(super) fn command_line(&self, fields: &Fields, name_servers: &str) -> Vec<String> {
+    pub(super) fn command_line(&self, fields: &Fields, name_servers: Option<&str>) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
-        let mut trailing = vec!["-n".to_owned(), name_servers.to_owned()];
+        let option = name_servers.map(|servers| ["-n".to_owned(), servers.to_owned()]);
+        let mut trailing = Vec::from_iter(option.into_iter().flatten());
         for field in self.fields {
             let value = fields.verbatim(field.name);
             match field.argument {
@@ -435,7 +436,7 @@ pub(crate) fn example_lines() -> impl Iterator<Item = Vec<String>> {
         });
         action.command_line(
             &Fields::read(String::from_iter(query).as_bytes()),
-            "mq:9876",
+            Some("mq:9876"),
         )
     })
 }

@@ -22,7 +22,7 @@ pub(super) fn state_cell(state: &GroupState) -> Markup {
     let badge_class = match state.state {
         Consumption::Consumed | Consumption::ConsumedOnRetry => "good",
         Consumption::Waiting | Consumption::InFlight | Consumption::Retrying => "warn",
-        Consumption::DeadLetter | Consumption::Discarded => "bad",
+        Consumption::DeadLetter | Consumption::Discarded | Consumption::Skipped => "bad",
         Consumption::Passed
         | Consumption::FilteredOut
         | Consumption::Broadcast

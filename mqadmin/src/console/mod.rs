@@ -5,6 +5,7 @@
 //! the plots.
 
 mod actions;
+mod clients;
 mod dead_letters;
 mod diagnoses;
 mod diagnosis;

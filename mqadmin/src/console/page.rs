@@ -21,10 +21,11 @@ const REFRESH_INTERVAL_S: u32 = 10;
 const MAX_NOTICES: usize = 5;
 
 /// The navigation bar.
-const TABS: [(&str, &str); 9] = [
+const TABS: [(&str, &str); 10] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
     ("/groups", "Groups"),
+    ("/clients", "Clients"),
     ("/dead-letters", "Dead letters"),
     ("/filters", "Filters"),
     ("/quotas", "Quotas"),

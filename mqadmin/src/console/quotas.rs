@@ -5,7 +5,7 @@ use maud::html;
 use super::page::{Fields, Page, Table, badge, empty, group_link, paginate, topic_link};
 use super::site::Site;
 use crate::failure::Failure;
-use crate::queries::quotas::{Quota, quotas_at};
+use crate::queries::quotas::{Quota, quotas_at, totals_note};
 
 /// Renders the quotas of all brokers. The URL's query parameters select the page of a long list.
 pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
@@ -19,6 +19,7 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
         } @else {
             (quotas_table(page_rows))
             (page_links)
+            @if let Some(note) = totals_note(&quotas) { p.dim { (note) } }
             p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are one-way sends." }
         }
         p.dim {
@@ -46,7 +47,7 @@ fn quotas_table(quotas: &[Quota]) -> Table<'_, Quota> {
             false => badge("good", "not reached"),
         })
         .number("Limit/s", |quota| quota.usage.limit)
-        .number("Used/s", |quota| quota.usage.rate.round() as i64)
+        .number("Used/s", |quota| quota.used().round() as i64)
         .number("Limited", |quota| quota.usage.limited)
         .number("Dropped", |quota| quota.usage.dropped)
 }

@@ -292,13 +292,13 @@ fn advice(error: &Error) -> Option<&'static str> {
                 "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
             }
             RefusalKind::DiskFull => {
-                "free some space on the broker's disk, or delete old messages with `mqadmin deleteExpiredCommitLog`"
+                "free some space on the broker's disk; `mqadmin topic top` shows what fills it, and docs/operate/retain.md the way out"
             }
             RefusalKind::TooFewInSync | RefusalKind::NoSlave => {
                 "start the missing slaves; `mqadmin broker replicas` shows them"
             }
             RefusalKind::Quota => {
-                "send more slowly, or raise the quota; `mqadmin quota list` shows its use"
+                "send less, or raise the quota; `mqadmin quota list` shows its use"
             }
             RefusalKind::Unconfirmed => {
                 "`mqadmin broker replicas` shows the slaves; repeat the command when they are in sync"

@@ -1,7 +1,10 @@
-//! Detects changes that shorten message retention, such as a lower `reserve.time` attribute of a topic. On a terminal,
-//! shows how many messages that would delete and asks for confirmation.
+//! Detects changes that shorten message retention, such as a lower `reserve.time` attribute of a topic. On a terminal and in a
+//! dry run, shows the resulting time and how many messages that would delete.
+
+use std::collections::BTreeMap;
 
 use minimq_client::Error;
+use minimq_client::internal::key_origins;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::header::PreviewExpiryResponse;
 
@@ -11,6 +14,7 @@ use crate::options::confirmation;
 use crate::output::report::warn;
 use crate::output::text;
 use crate::queries::answers::is_unsupported_request;
+use crate::queries::brokers::config;
 use crate::queries::topics::reserve_hours;
 
 /// If setting `reserve.time` to `new_hours` would shorten the topic's retention, returns the current retention in
@@ -46,15 +50,70 @@ pub(crate) async fn confirm<'a, F>(
 where
     F: Future<Output = Result<PreviewExpiryResponse, Error>>,
 {
-    if !confirmation::should_ask(&cx.common) {
+    if !is_previewed(cx) {
         return Ok(());
     }
     let loss = RetentionLoss::from_previews(brokers, cx.map_concurrently(brokers, preview).await);
-    for line in &loss.by_broker {
+    loss.summary().map_or(Ok(()), |summary| {
+        show_and_ask(cx, &loss.by_broker, &summary)
+    })
+}
+
+/// Asks for confirmation if a broker's own value of `key` is shorter than that of the catalog, which is to be removed.
+pub(crate) async fn confirm_unset(
+    cx: &Context,
+    brokers: &[String],
+    key: &str,
+) -> Result<(), Failure> {
+    if !is_previewed(cx) {
+        return Ok(());
+    }
+    let change_at = async |addr: &String| {
+        let hours = |values: &BTreeMap<String, String>| values.get(key)?.parse::<i64>().ok();
+        let own = hours(&key_origins(&cx.admin, addr).await.ok()??.own_values)?;
+        Some((hours(&config(cx, addr).await.ok()?)?, own))
+    };
+    let changes = cx.map_concurrently(brokers, change_at).await;
+    let lines = brokers
+        .iter()
+        .zip(changes)
+        .filter_map(|(addr, change)| match change {
+            Some((old, new)) => (new < old).then(|| {
+                format!(
+                    "{addr}: its own {key} is {}, instead of {}",
+                    text::hours(new),
+                    text::hours(old)
+                )
+            }),
+            None => Some(format!(
+                "{addr}: its own {key} is not known, and may be shorter"
+            )),
+        });
+    let lines = Vec::from_iter(lines);
+    if lines.is_empty() {
+        return Ok(());
+    }
+    show_and_ask(
+        cx,
+        &lines,
+        "This removes 0 messages: the stored ones keep their time, and only new ones get the shorter one",
+    )
+}
+
+fn is_previewed(cx: &Context) -> bool {
+    cx.dry_run || confirmation::should_ask(&cx.common)
+}
+
+/// A dry run gets the question as a warning.
+fn show_and_ask(cx: &Context, details: &[String], summary: &str) -> Result<(), Failure> {
+    if cx.dry_run {
+        cx.reach.warn(format!("{}. {summary}", details.join("; ")));
+        return Ok(());
+    }
+    for line in details {
         warn(line);
     }
-    loss.summary()
-        .map_or(Ok(()), |summary| confirmation::ask(&summary))
+    confirmation::ask(summary)
 }
 
 /// The messages that a change of retention would delete.

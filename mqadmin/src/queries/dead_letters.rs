@@ -280,6 +280,8 @@ pub(crate) async fn counts_by_group(
             }
             // The group was deleted meanwhile.
             Err(Failure::Client(Error::GroupNotFound { .. })) => {}
+            // The name servers list the topics of all groups, also of those that the user may not see.
+            Err(failure) if failure.is_denied() => {}
             Err(failure) => failures.push(failure.describe()),
         }
     }

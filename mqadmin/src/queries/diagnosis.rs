@@ -12,6 +12,7 @@ mod dedup;
 mod deployed;
 mod disks;
 mod drift;
+mod filling;
 mod group_settings;
 mod groups;
 mod member_keys;
@@ -21,9 +22,11 @@ mod quotas;
 mod replicas;
 mod reported;
 mod roles;
+mod stuck;
 mod transactions;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use minimq_protocol::body::{FullGroup, FullTopic, MessageQueue};
@@ -42,6 +45,8 @@ use crate::output::text;
 pub const MAX_CLOCK_SKEW_S: i64 = 5;
 /// The kind of finding for a failure that a server reports about itself.
 const KIND_UNHEALTHY: &str = "cannot do its job";
+/// The kind of finding for what the user's account may not see.
+const KIND_NOT_EXAMINED: &str = "not examined";
 
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +81,10 @@ pub(crate) struct Blocker {
 }
 
 impl Finding {
+    pub(crate) fn is_hidden_from_account(&self) -> bool {
+        self.kind == KIND_NOT_EXAMINED
+    }
+
     fn with_group(self, group: &str) -> Self {
         let group = Some(group.to_owned());
         Self { group, ..self }
@@ -89,6 +98,8 @@ pub(crate) struct Diagnosis {
     pub(crate) broker_count: usize,
     /// Sorted by severity, the worst first.
     pub(crate) findings: Vec<Finding>,
+    /// What the user's account may not see. That is no problem of the cluster.
+    pub(crate) hidden: Vec<Finding>,
     /// What could not be examined.
     pub(crate) failures: Vec<String>,
 }
@@ -152,6 +163,14 @@ impl Thresholds {
         stuck: 10,
         late: LATE_AFTER.as_secs(),
     };
+
+    fn stuck_after(self) -> Duration {
+        Duration::from_secs(self.stuck)
+    }
+
+    fn late_after(self) -> Duration {
+        Duration::from_secs(self.late)
+    }
 }
 
 /// Parses a duration such as `90s` or `5m`, which must be a whole number of seconds from 1 to `MAX`.
@@ -192,6 +211,7 @@ pub(crate) async fn diagnose_cluster(
         .map_concurrently(&masters, |address| Master::read(cx, address))
         .await;
     archive::examine(cx, &nodes, &masters, &mut found).await;
+    filling::examine(cx, &nodes, &masters, &mut found).await;
     dedup::examine(&masters, &mut found);
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
@@ -201,7 +221,7 @@ pub(crate) async fn diagnose_cluster(
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
-        match groups::examine(cx, &masters, thresholds, &mut found).await {
+        match groups::examine(cx, &state, &masters, thresholds, &mut found).await {
             // What was found so far is still worth showing.
             Err(failure) if failure.is_denied() || failure.is_unanswered() => {
                 vec![failure.describe()]
@@ -213,9 +233,11 @@ pub(crate) async fn diagnose_cluster(
     let mut findings = causes::merge_shared(found);
     findings
         .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));
+    let hidden = Vec::from_iter(findings.extract_if(.., |found| found.is_hidden_from_account()));
     Ok(Diagnosis {
         broker_count: addresses.len(),
         state,
+        hidden,
         findings,
         failures,
     })
@@ -253,7 +275,10 @@ fn check_unread_queues(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
                     text::count_as(topic.read_queue_nums, "is", "are")
                 ),
                 "consumers get no messages of the other queues",
-                "let consumers read them with `mqadmin topic alter TOPIC --set readQueueNums=N`",
+                format!(
+                    "let consumers read them with `mqadmin topic alter {} -b {} --set readQueueNums={}`",
+                    text::quoted(&topic.topic_name), address.broker_name, topic.write_queue_nums
+                ),
             ));
         }
     }
@@ -281,7 +306,7 @@ fn lost_messages_finding(loss: &losses::Loss) -> Finding {
         "messages lost",
         &loss.description,
         "they expired, were purged or damaged, or went for a full disk; the broker's log says which",
-        "a backup may have them; to lose no more, keep messages for longer, set cleanFileForciblyEnable=false, or delete a group that nobody needs",
+        "a backup may have them; to lose no more, keep messages for longer, or set cleanFileForciblyEnable=false",
     )
     .with_group(&loss.group)
 }
@@ -294,7 +319,7 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
             "filter failing",
             format!("{}@{} at {} is {}", filter.topic, filter.consumer_group, server.addr, filter.state),
             filter.last_error.clone().unwrap_or_default(),
-            "`mqadmin filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them if you repeat its `filter attach` with --on-error, or with `group skip`, and `filterAttachments -g` shows its last failures",
+            "`filter test` runs a module, or with --where an expression, over the same messages; a deployed filter gets past them if you repeat its `filter attach` with --on-error, or with `group skip`, and `filterAttachments -g` shows its last failures",
         )
     })
 }

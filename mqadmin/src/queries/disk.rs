@@ -7,9 +7,7 @@ mod purge;
 
 use std::collections::BTreeMap;
 
-#[cfg(feature = "console")]
-pub(crate) use forecast::Forecast;
-pub(crate) use forecast::forecasts;
+pub(crate) use forecast::{Forecast, SetForecast, forecasts};
 pub(crate) use purge::estimate_reclaim;
 
 /// Usage at or above this is highlighted. By default, brokers start to delete log files at this usage.

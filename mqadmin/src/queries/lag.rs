@@ -4,6 +4,7 @@
 mod fallback;
 mod summary;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(crate) struct GroupLag {
     pub(super) masters_with_members: Vec<String>,
     pub(crate) topics: BTreeMap<String, Lag>,
     pub(crate) total: Lag,
+    /// The time for which all masters have seen no activity of the group.
+    unseen_for: Option<Duration>,
 }
 
 impl GroupLag {
@@ -54,6 +57,12 @@ impl GroupLag {
             0 => "offline",
             _ => "running",
         }
+    }
+
+    /// The time for which the group is known to have been neither connected, consuming nor moved. `None` for a group with
+    /// members, and if the masters are too old to tell.
+    pub(crate) fn idle_time(&self) -> Option<Duration> {
+        self.unseen_for.filter(|_| self.members.is_empty())
     }
 
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
@@ -74,6 +83,10 @@ impl GroupLag {
         self.is_paused |= report.is_paused;
         self.members.extend(report.members);
         for (topic, part) in report.topics {
+            let unseen_for = part
+                .idle_ms
+                .map(|ms| Duration::from_millis(ms.unsigned_abs()));
+            self.unseen_for = self.unseen_for.into_iter().chain(unseen_for).min();
             self.total.add(&part);
             self.topics.entry(topic).or_default().add(&part);
         }
@@ -114,4 +127,16 @@ pub(crate) async fn read(
         .into_iter()
         .map(|(group, lag)| GroupLag { group, ..lag });
     Ok((named.collect(), failures))
+}
+
+/// The groups that have been idle for at least `time`, the longest first. Paused groups wait on purpose, and are left out.
+pub(crate) async fn idle_groups(
+    cx: &Context,
+    masters: &[String],
+    time: Duration,
+) -> Result<(Vec<GroupLag>, Vec<String>), Failure> {
+    let (mut groups, failures) = read(cx, masters, Scope::All).await?;
+    groups.retain(|group| !group.is_paused && group.idle_time() >= Some(time));
+    groups.sort_by_key(|group| Reverse(group.idle_time()));
+    Ok((groups, failures))
 }

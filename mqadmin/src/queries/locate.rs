@@ -298,6 +298,7 @@ pub(crate) fn consumption_text(state: Consumption) -> &'static str {
         Consumption::InFlight => "received, not acknowledged",
         Consumption::Consumed => "consumed",
         Consumption::FilteredOut => "skipped: the group's filter does not match",
+        Consumption::Skipped => "skipped: the group was moved past it, or started later",
         Consumption::Passed => "consumed, unless filtered out",
         Consumption::Retrying => "failed: it waits for a retry",
         Consumption::ConsumedOnRetry => "consumed on a retry",

@@ -22,6 +22,7 @@ pub(crate) mod brokers;
 pub(crate) mod by_name;
 pub(crate) mod by_set;
 pub(crate) mod catalog;
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;

@@ -88,6 +88,9 @@ pub(crate) struct GroupProgress {
     pub(crate) lag_messages: i64,
     pub(crate) queues: usize,
     pub(crate) topics: BTreeSet<String>,
+    /// The topics that the members name, whether or not they exist.
+    pub(crate) subscribed: BTreeSet<String>,
+    pub(crate) is_paused: bool,
     /// The complete lag statistics. `tps`, `lag_messages` and `queues` are copied from here.
     pub(crate) lag: Lag,
 }
@@ -102,6 +105,7 @@ impl GroupProgress {
             queues: group.total.queues,
             topics: group.topics.keys().cloned().collect(),
             lag: group.total,
+            is_paused: group.is_paused,
             ..Self::default()
         }
     }
@@ -119,6 +123,8 @@ impl GroupProgress {
             };
             self.newest_client = self.newest_client.take().max(Some(software));
         }
+        self.subscribed
+            .extend(members.subscription_table.keys().cloned());
         self.consume_type = self.consume_type.or(members.consume_type);
         self.model = self.model.or(members.message_model);
     }

@@ -27,6 +27,13 @@ impl Quota {
             .is_some_and(|ago| ago < LIMITING_WINDOW_MS)
     }
 
+    /// What counts against the limit: a rate, or a topic's bytes in the log.
+    pub(crate) fn used(&self) -> f64 {
+        self.usage
+            .stored
+            .map_or(self.usage.rate, |bytes| bytes as f64)
+    }
+
     pub(crate) fn broker_label(&self) -> String {
         if self.is_at_slave {
             format!("{} (slave {})", self.broker, self.addr)
@@ -34,6 +41,14 @@ impl Quota {
             self.broker.clone()
         }
     }
+}
+
+/// The footnote of a table of quotas, if some of them are no rates.
+pub(crate) fn totals_note(quotas: &[Quota]) -> Option<&'static str> {
+    let has_total = quotas.iter().any(|quota| quota.usage.stored.is_some());
+    has_total.then_some(
+        "For log.bytes, the limit and the use are bytes in the log, not bytes per second.",
+    )
 }
 
 /// The usage of each quota at a broker. Empty if the broker does not support quotas.

@@ -119,10 +119,10 @@ impl Selection {
     /// A warning about bodies that the `--where` expression could not read, or values that it could not compare.
     pub(crate) fn take_warning(&self) -> Option<String> {
         let mut warnings = Vec::from_iter(self.take_unreadable_warning());
-        let mismatches = self.where_filter.as_ref()?.mismatches();
+        let mismatches = self.where_filter.as_ref()?.warnings();
         // Report mismatches only once, because the `tail` command calls this after every batch.
-        if !mismatches.kinds.is_empty() && !self.has_warned_of_mismatches.replace(true) {
-            warnings.extend(mismatches.descriptions());
+        if !mismatches.is_empty() && !self.has_warned_of_mismatches.replace(true) {
+            warnings.extend(mismatches);
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))
     }

@@ -11,6 +11,15 @@ use minimq_protocol::message::MessageView;
 
 use crate::options::values::WrongValue;
 
+/// One for each form that people guess wrongly.
+const EXAMPLES: [&str; 5] = [
+    "$.total > 100 AND $.paid = TRUE",
+    "$.country IN ('DE', 'FR')",
+    "$.tags[*] = 'vip'",
+    "$.email LIKE '%@shop.example'",
+    "region IS NOT NULL",
+];
+
 #[derive(Clone)]
 pub(crate) struct WhereFilter(WhereExpression);
 
@@ -18,13 +27,17 @@ impl FromStr for WhereFilter {
     type Err = WrongValue;
 
     fn from_str(text: &str) -> Result<Self, WrongValue> {
-        WhereExpression::parse(text)
-            .map(Self)
-            .map_err(|error| WrongValue(format!("is invalid: {error}")))
+        Self::parse(text).map_err(|error| WrongValue(format!("is invalid: {error}")))
     }
 }
 
 impl WhereFilter {
+    /// The error ends with examples.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let parsed = WhereExpression::parse(text).map(Self);
+        parsed.map_err(|error| format!("{error}. Examples: {}", EXAMPLES.join("; ")))
+    }
+
     pub(crate) fn text(&self) -> &str {
         self.0.text()
     }
@@ -58,10 +71,61 @@ impl WhereEvaluator {
         self.expression.mismatches(&self.mismatch_counter.borrow())
     }
 
-    /// Hints for the user: a line for each kind of mismatch, and for each JSON path or property in the expression that
-    /// no message had.
+    /// A line for each kind of mismatch, and for numbers or times that are ordered as texts.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let text_orders = self.expression.text_order_warnings();
+        self.mismatches()
+            .descriptions()
+            .chain(text_orders)
+            .collect()
+    }
+
+    /// The warnings, and a line for each JSON path or property in the expression that no message had.
     pub(crate) fn hints(&self) -> Vec<String> {
         let absences = self.expression.never_found(&self.mismatch_counter.borrow());
-        self.mismatches().descriptions().chain(absences).collect()
+        [self.warnings(), absences].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_shows_examples_that_are_valid() {
+        let error = WhereFilter::parse("'vip' IN $.tags").err().unwrap();
+        for example in EXAMPLES {
+            assert!(error.contains(example), "{error}");
+            assert!(WhereFilter::parse(example).is_ok(), "{example}");
+        }
+    }
+
+    #[test]
+    fn numbers_and_times_that_are_ordered_as_texts_get_a_warning() {
+        for (expression, warning) in [
+            ("$.total > '100'", "leave out the quotes"),
+            ("'1.5' <= price", "leave out the quotes"),
+            (
+                "$.items[*].price BETWEEN '1' AND '20'",
+                "leave out the quotes",
+            ),
+            (
+                "$.created BETWEEN '2026-12-01' AND '2026-12-24T18:00'",
+                "one time zone",
+            ),
+            ("$.total > 100 AND $.id = '100' AND $.name < 'M'", ""),
+            ("CAST($.created AS TEXT) >= '2026-12-01'", ""),
+        ] {
+            let warnings = WhereFilter::parse(expression)
+                .unwrap()
+                .new_evaluator()
+                .warnings();
+            assert_eq!(
+                warnings.len(),
+                usize::from(!warning.is_empty()),
+                "{expression}"
+            );
+            assert!(warnings.concat().contains(warning), "{warnings:?}");
+        }
     }
 }

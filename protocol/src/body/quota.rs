@@ -13,7 +13,7 @@ body! {
         dropped: i64 = "dropped";
         /// What the quota applies to: `topic`, `group` or `account`.
         kind: String = "kind";
-        /// The allowed messages or bytes per second.
+        /// The allowed messages or bytes per second; for `log.bytes`, the allowed bytes in the log.
         limit: i64 = "limit";
         /// Requests that the quota has refused or delayed since the broker started.
         limited: i64 = "limited";
@@ -21,10 +21,12 @@ body! {
         limited_ago_ms: Option<i64> = "limitedAgoMs";
         /// The name of the topic, group or account.
         name: String = "name";
-        /// What the quota limits: `send.rate`, `send.bytes` or `consume.rate`.
+        /// What the quota limits: `send.rate`, `send.bytes`, `consume.rate` or `log.bytes`.
         quota: String = "quota";
         /// Messages or bytes per second, over the last five seconds.
         rate: f64 = "rate";
+        /// For `log.bytes`, an estimate of the topic's bytes in the log.
+        stored: Option<i64> = "stored";
         /// Messages or bytes since the broker's start.
         used: i64 = "used";
     }

@@ -32,6 +32,8 @@ pub const SEND_RATE: Attribute =
     Attribute::number("send.rate", 1..=i64::MAX, "messages per second");
 /// A quota of a topic's or an account's producers.
 pub const SEND_BYTES: Attribute = Attribute::number("send.bytes", 1..=i64::MAX, "bytes per second");
+/// A quota of a topic: how much of a broker's commit log it may take.
+pub const LOG_BYTES: Attribute = Attribute::number("log.bytes", 1..=i64::MAX, "bytes");
 /// The quota of a group's or an account's consumers.
 pub const CONSUME_RATE: Attribute =
     Attribute::number("consume.rate", 1..=i64::MAX, "messages per second");
@@ -41,6 +43,7 @@ pub const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=
 const TOPIC_ATTRIBUTES: &[Attribute] = &[
     Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
     DEDUP_WINDOW,
+    LOG_BYTES,
     Attribute::one_of(
         "message.type",
         &[

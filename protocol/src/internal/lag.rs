@@ -44,6 +44,8 @@ body! {
         flow: Option<Flow> = "flow";
         /// Whether the group has a filter that runs on a filter server, and may yet drop some of the counted messages.
         has_deployed_filter: bool = "hasDeployedFilter";
+        /// The time for which this master has seen the group neither connected, consuming nor being moved.
+        idle_ms: Option<i64> = "idleMillis";
         /// Whether the group is offline, and its last members no longer subscribed to this topic.
         is_unsubscribed: bool = "isUnsubscribed";
         /// The number of unconsumed messages, including those delivered but not yet acknowledged.

@@ -75,6 +75,8 @@ wire_enum! {
         /// A state that only a newer broker knows.
         #[default]
         Unknown = "unknown",
+        /// The group was moved past the message, or has started after it.
+        Skipped = "skipped",
     }
 }
 

@@ -7,6 +7,7 @@
 
 pub mod attributes;
 pub mod catalog;
+pub mod clients;
 pub mod dedup;
 pub mod epoch;
 pub mod fingerprint;

@@ -38,7 +38,8 @@ impl Positions {
         let Some(offset) = self.judge_commit(reads, queue, header.commit_offset, kind) else {
             return Ok(PendingChange::NONE);
         };
-        if !self.is_by_operator(reads, queue, kind) {
+        let is_by_operator = self.is_by_operator(reads, queue, kind);
+        if !is_by_operator {
             self.start_if_new(reads, queue, offset);
         }
         if kind == CommitKind::Unconfirmed {
@@ -51,7 +52,17 @@ impl Positions {
         }
         let durability = self.log.capture_durability();
         let mut writer = self.log.writer()?;
-        self.write_offset(&mut writer, (group, topic, queue_id), offset)?;
+        let write = |writer: &mut _| self.write_offset(writer, (group, topic, queue_id), offset);
+        if is_by_operator {
+            self.jump(
+                &mut writer,
+                (group, topic),
+                &[(queue_id, offset)].into(),
+                write,
+            )?;
+        } else {
+            write(&mut writer)?;
+        }
         Ok(durability.for_change_ending_at(writer.end()))
     }
 

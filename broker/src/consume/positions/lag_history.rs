@@ -21,6 +21,16 @@ pub(crate) struct LagSample {
     /// The sum of the queues' end offsets, which is the number of messages ever stored in them.
     pub(crate) total_messages: i64,
     pub(crate) lag: i64,
+    /// The messages between the group's offsets and the starts of the queues.
+    pub(crate) expired: i64,
+}
+
+impl LagSample {
+    /// The messages that the group has finished since an earlier sample: those that have left the lag without expiring.
+    fn finished_since(self, earlier: Self) -> i64 {
+        let arrived = self.total_messages - earlier.total_messages;
+        arrived - (self.lag - earlier.lag) - (self.expired - earlier.expired).max(0)
+    }
 }
 
 /// The recent samples of one group in one topic.
@@ -30,6 +40,9 @@ pub(crate) struct LagSeries {
     /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
     /// does not include tags that it never subscribed to.
     pub(crate) filter: Option<Arc<PullFilter>>,
+    /// When this master last saw the group connected, consuming or being moved. At first it is the time of the first
+    /// sample, because the group may have been active until a restart or a failover.
+    pub(crate) active_ms: Option<i64>,
 }
 
 impl LagSeries {
@@ -41,6 +54,10 @@ impl LagSeries {
             old.at_ms < current.at_ms + MIN_INTERVAL_MS
                 && old.total_messages <= current.total_messages
         });
+        let has_consumed = |last: &LagSample| current.finished_since(*last) > 0;
+        if self.active_ms.is_none() || self.samples.back().is_some_and(has_consumed) {
+            self.active_ms = Some(current.at_ms);
+        }
         let is_old_enough = |sample: &LagSample| current.at_ms - sample.at_ms >= MIN_INTERVAL_MS;
         if self.samples.back().is_none_or(is_old_enough) {
             self.samples.push_back(current);
@@ -51,11 +68,15 @@ impl LagSeries {
         let oldest = self.samples.front().copied().filter(is_old_enough)?;
         let rate =
             |messages: i64| messages.max(0) as f64 * 1000.0 / (current.at_ms - oldest.at_ms) as f64;
-        let arrived = current.total_messages - oldest.total_messages;
+        let later = self.samples.iter().skip(1).chain([&current]);
+        let intervals = later.zip(&self.samples);
         let mut flow = Flow::default();
-        flow.in_rate = rate(arrived);
-        // The consumed messages are those that arrived, minus the growth of the lag.
-        flow.out_rate = rate(arrived - (current.lag - oldest.lag));
+        flow.in_rate = rate(current.total_messages - oldest.total_messages);
+        flow.out_rate = rate(
+            intervals
+                .map(|(end, start)| end.finished_since(*start))
+                .sum(),
+        );
         Some(flow)
     }
 }
@@ -77,12 +98,60 @@ impl LagHistory {
         change(self.series.lock().entry(key).or_default())
     }
 
+    /// Drops the samples of a group that has jumped, because the jump would count as consumption or hide it.
+    pub(super) fn restart(&self, group: &str, topic: &str, now_ms: i64) {
+        self.update(group, topic, |series| {
+            series.samples.clear();
+            series.active_ms = Some(now_ms);
+        });
+    }
+
     /// Called after a pass that sampled all groups and began at `pass_start_ms`. Removes the series that the pass did
     /// not visit: a visited series has a sample less than `MIN_INTERVAL_MS` older than that time.
     pub(crate) fn forget_unsampled(&self, pass_start_ms: i64) {
-        let is_recent = |last: &LagSample| pass_start_ms - last.at_ms < MIN_INTERVAL_MS;
-        self.series
-            .lock()
-            .retain(|_, series| series.samples.back().is_some_and(is_recent));
+        self.series.lock().retain(|_, series| {
+            let last_ms = series.samples.back().map(|last| last.at_ms);
+            (last_ms.or(series.active_ms)).is_some_and(|ms| pass_start_ms - ms < MIN_INTERVAL_MS)
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rates in and out after 10 s, in which 100 messages have joined a lag of 1,000.
+    fn rates(
+        history: &LagHistory,
+        between: impl FnOnce(),
+        lag: i64,
+        expired: i64,
+    ) -> Option<(f64, f64)> {
+        let add = |at_ms, total_messages, lag, expired| {
+            let sample = LagSample {
+                at_ms,
+                total_messages,
+                lag,
+                expired,
+            };
+            history.update("G", "T", |series| series.add_sample(sample))
+        };
+        add(0, 1000, 1000, 0);
+        between();
+        add(10_000, 1100, lag, expired).map(|flow| (flow.in_rate, flow.out_rate))
+    }
+
+    #[test]
+    fn only_finished_messages_go_out() {
+        assert_eq!(
+            rates(&LagHistory::default(), || (), 600, 0),
+            Some((10.0, 50.0))
+        );
+        assert_eq!(
+            rates(&LagHistory::default(), || (), 600, 500),
+            Some((10.0, 0.0))
+        );
+        let history = LagHistory::default();
+        assert_eq!(rates(&history, || history.restart("G", "T", 1), 0, 0), None);
     }
 }

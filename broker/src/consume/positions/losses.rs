@@ -191,40 +191,38 @@ impl Positions {
         }
     }
 
-    /// The offsets below `queue_start` that the group has not consumed. For a POP group these are its unacknowledged
-    /// (pending) messages, and all from its next undelivered offset (the cursor) on. For a pulling group they begin at
-    /// its next pull.
+    /// For a POP group, the offsets below `end` that it has not consumed: its pending messages, and all from its cursor on.
+    pub(super) fn unacknowledged_below(
+        &self,
+        queue: GroupQueue<'_>,
+        end: i64,
+    ) -> Option<Vec<Range<i64>>> {
+        let tables = self.log.tables();
+        tables.with_in_flight_queue((queue.group, queue.topic), queue.queue_id, |pop_state| {
+            let pending = pop_state.pending_below(end).map(|(offsets, _)| offsets);
+            Vec::from_iter(pending.chain(Some(pop_state.cursor()..end)))
+        })
+    }
+
+    /// The offsets below `queue_start` that the group has not consumed.
     fn unconsumed_below(&self, queue: GroupQueue<'_>, queue_start: i64) -> Vec<Range<i64>> {
         let GroupQueue {
             group,
             topic,
             queue_id,
         } = queue;
-        let pop_ranges =
-            self.log
-                .tables()
-                .with_in_flight_queue((group, topic), queue_id, |pop_state| {
-                    let mut ranges = Vec::from_iter(
-                        pop_state
-                            .pending_below(queue_start)
-                            .map(|(offsets, _)| offsets),
-                    );
-                    ranges.push(pop_state.cursor()..queue_start);
-                    ranges
-                });
-        pop_ranges.unwrap_or_else(|| {
-            let stored = self
-                .offsets
-                .get(group, topic, queue_id)
-                .filter(|offset| *offset >= 0);
-            // Start at the next pull, not at the committed offset: a running member already holds the messages in
-            // between.
-            Vec::from_iter(
-                stored.map(|offset| {
+        self.unacknowledged_below(queue, queue_start)
+            .unwrap_or_else(|| {
+                let stored = self
+                    .offsets
+                    .get(group, topic, queue_id)
+                    .filter(|offset| *offset >= 0);
+                // Start at the next pull, not at the committed offset: a running member already holds the messages in
+                // between.
+                Vec::from_iter(stored.map(|offset| {
                     self.next_pull_offset(group, topic, queue_id, offset)..queue_start
-                }),
-            )
-        })
+                }))
+            })
     }
 
     /// Counts the `unconsumed` offsets as lost, except those that an earlier call has covered.

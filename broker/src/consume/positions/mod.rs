@@ -4,7 +4,7 @@
 //! - `commit` stores offsets, `position` computes a group's offset and backlog, and `by_time` finds the offset for a
 //!   timestamp.
 //! - `start` stores where a new group begins, and `new_sets` where an old one does when its topic is extended to this
-//!   *broker set* (a master and its slaves). `seek` moves a group.
+//!   *broker set* (a master and its slaves). `seek` moves a group, and `jumps` records what it thereby skips.
 //! - `history` decides whether to believe a consumer's offset, by what `connection` remembers of that consumer.
 //! - `fewer_queues` guards against removing queues that have unconsumed messages.
 //! - `lag_history` samples each group's lag, and `losses` counts messages that were deleted unconsumed.
@@ -16,6 +16,7 @@ mod connection;
 mod dropped_topics;
 mod fewer_queues;
 mod history;
+mod jumps;
 mod lag_history;
 mod losses;
 mod new_sets;
@@ -38,7 +39,8 @@ use crate::statistics::Stats;
 
 pub(crate) use connection::ConnectionReads;
 pub(crate) use history::{CommitKind, History, PullOffset, Redirect};
-pub(crate) use lag_history::{LagHistory, LagSample};
+use lag_history::LagHistory;
+pub(crate) use lag_history::LagSample;
 pub(crate) use losses::{GroupQueue, Losses};
 pub(crate) use new_sets::{KnownReaders, NewSets, StartedGroup};
 pub(crate) use position::Backlog;
@@ -61,4 +63,5 @@ pub(crate) struct Positions {
     pub(crate) new_sets: NewSets,
     /// Counts the messages that were deleted before a group consumed them.
     pub(crate) losses: Losses,
+    pub(crate) lag_history: LagHistory,
 }

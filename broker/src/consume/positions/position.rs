@@ -22,6 +22,8 @@ pub(crate) struct Backlog {
     /// The offset of the oldest unfinished message.
     pub(crate) oldest: i64,
     pub(crate) messages: i64,
+    /// The messages between the group's offset and the start of the queue.
+    pub(crate) expired: i64,
     /// The end of the queue.
     pub(crate) end: i64,
 }
@@ -42,8 +44,10 @@ impl Positions {
             let position = self.position(group, topic, queue_id);
             (position, end - position)
         };
+        let stored = self.offsets.get(group, topic, queue_id);
         Backlog {
             queue_id,
+            expired: stored.map_or(0, |stored| (oldest - stored.max(0)).max(0)),
             oldest,
             // The difference is negative if a consumer has committed an offset beyond the end.
             messages: messages.max(0),
@@ -177,7 +181,8 @@ impl Positions {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
         // Whatever the consumer's setting, start at the beginning of a retry queue, of a queue that was added after the
-        // group began to read the topic, and of a young queue.
+        // group began to read the topic, and of a young queue. Unlike `default_offset`, do not ask whether the topic's
+        // other queues are young too: callers go through all queues, and would take quadratic time.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)

@@ -25,8 +25,10 @@ impl Positions {
             queue_ids: targets.keys().copied().collect(),
             is_pending: true,
         }))?;
-        targets.iter().try_for_each(|(&queue_id, &target)| {
-            self.write_offset(writer, (group, topic, queue_id), target)
+        self.jump(writer, (group, topic), targets, |writer| {
+            targets.iter().try_for_each(|(&queue_id, &target)| {
+                self.write_offset(writer, (group, topic, queue_id), target)
+            })
         })
     }
 

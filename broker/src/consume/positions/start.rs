@@ -166,7 +166,9 @@ impl Positions {
         let count = self.offsets.len() + starts.len() - 1;
         self.check_new_offset_at_count(count, (group, topic, last_queue_id))?;
         let max_queues = writer.max_queues_per_change();
-        writer.write(offset_changes(&group.into(), topic, starts, max_queues))
+        self.jump(writer, (group, topic), starts, |writer| {
+            writer.write(offset_changes(&group.into(), topic, starts, max_queues))
+        })
     }
 
     pub(super) fn first_offsets(&self, topic: &str) -> QueueOffsets {

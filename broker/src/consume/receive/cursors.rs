@@ -122,7 +122,9 @@ impl GroupWorker {
         let default_start =
             may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
                 .map_err(|error| read_refusal(topic, queue_id, &error))?;
-        Ok(default_start.min(latest))
+        let start = default_start.min(latest);
+        positions.record_receiving_start(GroupQueue::new(&self.group, topic, queue_id), start)?;
+        Ok(start)
     }
 
     /// The offsets that can be read.

@@ -14,7 +14,7 @@ use minimq_protocol::{name, perm};
 use crate::base::{Refusal, may_block};
 use crate::config::RequestMode;
 use crate::log::records::message_in_queue;
-use crate::state::{MAX_QUEUES, Step, step_changes};
+use crate::state::{MAX_QUEUES, QueueOffsets, Step, step_changes};
 
 use super::due::TopicHash;
 use super::queue_ref::QueueRef;
@@ -65,20 +65,24 @@ impl ReceiveService {
         })
     }
 
-    /// Moves a POP group's position by writing these state changes, each with its queue id, and wakes the topic's
+    /// Moves a POP group to `targets` by writing these state changes, each with its queue id, and wakes the topic's
     /// workers. Returns the commit log offset at which the written changes end.
     pub(crate) fn move_pop_position(
         &self,
         group: &str,
         topic: &str,
+        targets: &QueueOffsets,
         steps: Vec<(i32, Step)>,
     ) -> Result<i64, Refusal> {
         let mut writer = self.log.writer()?;
-        writer.write(step_changes(
-            (&group.into(), &topic.into()),
-            steps.into_iter(),
-            writer.max_queues_per_change(),
-        ))?;
+        self.positions
+            .jump(&mut writer, (group, topic), targets, |writer| {
+                writer.write(step_changes(
+                    (&group.into(), &topic.into()),
+                    steps.into_iter(),
+                    writer.max_queues_per_change(),
+                ))
+            })?;
         self.workers.notify_new_messages(topic, None);
         Ok(writer.end())
     }

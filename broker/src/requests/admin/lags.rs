@@ -69,6 +69,7 @@ fn topic_lag(broker: &Broker, measured: &Measurement<'_>) -> TopicLag {
     lag.delivery_rate = broker.stats.group_tps(topic, group);
     lag.flow = measured.flow;
     lag.has_deployed_filter = broker.deployed.attached(group, topic).is_some();
+    lag.idle_ms = measured.idle_ms;
     lag.is_unsubscribed = is_offline_and_unsubscribed(broker, group, topic);
     lag.messages = measured.messages;
     lag.queues = measured.queues;

@@ -114,6 +114,7 @@ fn state_of_retry_or_dead_letter(
     Ok(if record.topic().starts_with(name::RETRY_PREFIX) {
         match progress(broker, group, record) {
             Consumption::Passed => Consumption::ConsumedOnRetry,
+            Consumption::Skipped => Consumption::Skipped,
             _ => Consumption::Retrying,
         }
     } else if broker
@@ -134,6 +135,8 @@ pub(super) fn group_states(
 ) -> Vec<GroupState> {
     let topic = record.topic();
     let mut groups = BTreeSet::from_iter(broker.offsets.groups_of(topic));
+    // A deleted group may have left its offsets behind.
+    groups.retain(|group| broker.groups.contains(group));
     groups.extend(broker.clients.groups_subscribing(topic));
     groups.retain(|group| {
         rights.sees_group(group) && !broker.positions.has_unsubscribed(group, topic)
@@ -171,17 +174,20 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
     }
 }
 
-/// Whether a record waits for the group, is in flight, or lies before the group's position (`Passed`).
+/// Whether a record waits for the group, is in flight, or lies before the group's position (`Passed` or `Skipped`).
 fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
     let (topic, queue_id, offset) = (record.topic(), record.queue_id(), record.queue_offset());
+    let tables = broker.log.tables();
+    let is_skipped = tables.skips.contains((group, topic), queue_id, offset);
     let at_position = |position: i64| {
-        if offset < position {
-            Consumption::Passed
-        } else {
+        if offset >= position {
             Consumption::Waiting
+        } else if is_skipped {
+            Consumption::Skipped
+        } else {
+            Consumption::Passed
         }
     };
-    let tables = broker.log.tables();
     // A group that acknowledges single messages (POP) tracks its unacknowledged ones as runs of consecutive offsets;
     // `delivered_ms` is 0 for a run that was never delivered. Its cursor is the first offset that it has not taken yet.
     let pop_state = tables.with_in_flight_queue((group, topic), queue_id, |queue| {

@@ -9,7 +9,9 @@ use crate::connection::context::Context;
 use crate::dialect;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::diagnosis::{Blocker, Diagnosis, Severity, Thresholds, diagnose_cluster};
+use crate::queries::diagnosis::{
+    Blocker, Diagnosis, Finding, Severity, Thresholds, diagnose_cluster,
+};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -19,6 +21,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     confirmation: None,
     run: &Run::of(diagnose),
 }];
+
+const MAX_PRINTED_PER_KIND: usize = 10;
 
 #[derive(Args)]
 struct ClusterDiagnoseArgs {
@@ -30,6 +34,9 @@ struct ClusterDiagnoseArgs {
     /// Ends with status 4 if there is an error
     #[arg(long)]
     check: bool,
+    /// Prints all findings of a kind, instead of the first ten
+    #[arg(long)]
+    all: bool,
 }
 
 async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
@@ -37,6 +44,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         state,
         broker_count,
         findings: found,
+        hidden,
         failures,
     } = diagnose_cluster(cx, args.cluster.as_deref(), args.limits).await?;
     let json: Vec<_> = found
@@ -62,24 +70,32 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     } else {
         Report::default()
     };
-    let report = report.with_json(json!({ "brokers": broker_count, "findings": json }));
+    let report = report.with_json(json!({ "brokers": broker_count, "findings": json, "notExamined": Vec::from_iter(hidden.iter().map(|one| &one.subject)) }));
     let mut report = node_table::with_json_fields(report, &state);
-    for finding in &found {
-        let (colour, label) = match finding.severity {
-            Severity::Error => (Colour::Red, "ERROR"),
-            Severity::Warning => (Colour::Yellow, "WARN"),
-        };
-        report = report
-            .coloured_line(
-                colour,
-                format!("{label} {}: {}", finding.kind, finding.subject),
-            )
-            .line(format!("  why:    {}", finding.reason))
-            .line(format!("  remedy: {}", finding.remedy));
+    let limit = if args.all {
+        usize::MAX
+    } else {
+        MAX_PRINTED_PER_KIND
+    };
+    for same_kind in found.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)) {
+        report = same_kind.iter().take(limit).fold(report, with_finding);
+        if let Some(next) = same_kind.get(limit) {
+            report = report.line(format!(
+                "And {} more of the kind \"{}\"; --all prints them.",
+                same_kind.len() - limit,
+                next.kind
+            ));
+        }
+    }
+    for part in &hidden {
+        report = report.line(format!("Not examined: {}: {}", part.subject, part.reason));
     }
     if found.is_empty() {
         let checked = text::count(broker_count, state.noun());
         let line = match dialect::is_plain_mode() {
+            true if !hidden.is_empty() => {
+                "No problem was found in what this account may see.".to_owned()
+            }
             true if failures.is_empty() => format!("All is well: {checked} checked."),
             true => "No problem was found, but the check is incomplete.".to_owned(),
             false => format!(
@@ -89,12 +105,28 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         };
         report = report.coloured_line(Colour::Green, line);
     }
+    // A check that could not see the servers must not pass.
     let errors = found
         .iter()
+        .chain(&hidden)
         .filter(|finding| finding.severity == Severity::Error)
         .count();
     if errors > 0 && args.check {
         report = report.with_failure(format!("errors found: {errors}"));
     }
     Ok(report.with_failures(failures))
+}
+
+fn with_finding(report: Report, finding: &Finding) -> Report {
+    let (colour, label) = match finding.severity {
+        Severity::Error => (Colour::Red, "ERROR"),
+        Severity::Warning => (Colour::Yellow, "WARN"),
+    };
+    report
+        .coloured_line(
+            colour,
+            format!("{label} {}: {}", finding.kind, finding.subject),
+        )
+        .line(format!("  why:    {}", finding.reason))
+        .line(format!("  remedy: {}", finding.remedy))
 }

@@ -4,6 +4,8 @@
 //! A table column is `(heading, JSON field, cell)`. With an empty heading it appears only in JSON, and with an empty
 //! field name only in text.
 
+use std::time::Duration;
+
 use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
 use minimq_protocol::name::RETRY_PREFIX;
@@ -13,6 +15,7 @@ use super::broker_internals::{MastersArgs, flatten_answers};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::options::times;
 use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
@@ -59,6 +62,9 @@ struct GroupListArgs {
     /// On a terminal, prints what pipes get: the settings of all groups, also of system groups
     #[arg(long)]
     all: bool,
+    /// Lists only the groups without members that have not consumed for this long, such as 7d
+    #[arg(long, conflicts_with = "all", value_parser = times::duration)]
+    idle: Option<Duration>,
 }
 
 async fn list_key_values(cx: &Context, args: &KvListArgs) -> Outcome {
@@ -106,8 +112,23 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     ))
 }
 
+const IDLE_COLUMNS: &[Column<GroupLag>] = &[
+    ("#Group", "group", |group| plain_cell(&*group.group)),
+    ("#Idle", "idleSeconds", |group| {
+        let time = group.idle_time().unwrap_or_default();
+        formatted_cell(time.as_secs(), text::span(time))
+    }),
+    ("#Lag", "lag", |group| plain_cell(group.total.messages)),
+];
+
 async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let brokers = args.masters.target.masters_or_all(cx).await?;
+    if let Some(time) = args.idle {
+        let (groups, failures) = lag::idle_groups(cx, &brokers, time).await?;
+        return Ok(Report::default()
+            .columns(&groups, IDLE_COLUMNS)
+            .with_failures(failures));
+    }
     if cx.is_on_terminal() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }

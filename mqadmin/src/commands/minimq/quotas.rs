@@ -14,7 +14,7 @@ use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
-use crate::queries::quotas::{Quota, quotas_at};
+use crate::queries::quotas::{Quota, quotas_at, totals_note};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -65,8 +65,9 @@ const COLUMNS: &[Column<Quota>] = &[
     ("#Quota", "quota", |quota| plain_cell(&*quota.usage.quota)),
     ("#Limit/s", "limit", |quota| plain_cell(quota.usage.limit)),
     ("#Used/s", "rate", |quota| {
-        formatted_cell(quota.usage.rate, format!("{:.1}", quota.usage.rate))
+        formatted_cell(quota.usage.rate, format!("{:.1}", quota.used()))
     }),
+    ("", "storedBytes", |quota| plain_cell(quota.usage.stored)),
     ("#Limiting", "limiting", |quota| {
         formatted_cell(
             quota.is_limiting(),
@@ -100,6 +101,7 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     };
     Ok(Report::default()
         .columns(&quotas, COLUMNS)
+        .lines(totals_note(&quotas).map(str::to_owned))
         .with_failures(failures))
 }
 

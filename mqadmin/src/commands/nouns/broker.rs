@@ -54,7 +54,7 @@ pub(super) const NOUN: Noun = Noun {
 
 #[derive(Args)]
 struct BrokerArgs {
-    /// The name of a set, which means its master, or host:port
+    /// The name of a set, which means its master, the name of a node, or host:port
     broker: String,
 }
 

@@ -17,7 +17,6 @@ use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::operations::shorter_time;
-use crate::options::confirmation;
 use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::queries::answers::is_unsupported_request;
@@ -78,7 +77,7 @@ pub(super) async fn describe(
 
 pub(super) async fn alter_broker(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
     let report = alter_locally(cx, target, settings).await?;
-    Ok(report.line("This change is local: other members, a replacement and a restored store do not get it. With a catalog, `mqadmin cluster alter` covers them."))
+    Ok(report.line("This change is local: the members that are not named above, a replacement and a restored store do not get it. With a catalog, `mqadmin cluster alter` covers them."))
 }
 
 /// Changes keys through the catalog if all brokers support that. Otherwise changes them locally at each broker, and
@@ -169,7 +168,13 @@ async fn alter_catalog(
         .lines(brokers.iter().map(|addr| updated_line(addr)))
         .with_failures(failures))
     });
-    Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
+    let outlook = match settings {
+        [] => "Each broker now uses its own value, and so do later members and sets.",
+        _ => {
+            "The catalog has the change, so it also holds for later members and sets, and after a restore."
+        }
+    };
+    Ok(report.await?.line(outlook))
 }
 
 /// Asks for confirmation if the new retention time may delete messages. `hours` is `None` for `--unset`.
@@ -193,10 +198,10 @@ async fn confirm_retention_change(
             })
             .await
         }
-        None if confirmation::should_ask(&cx.common) => confirmation::ask(&format!(
-            "Each broker goes back to its own {key}, which may be shorter"
-        )),
-        None => Ok(()),
+        None => {
+            let members = catalog.sets.values().flat_map(|set| set.brokers.values());
+            shorter_time::confirm_unset(cx, &Vec::from_iter(members.cloned()), key).await
+        }
     }
 }
 

@@ -19,6 +19,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("list", "clusterList"),
         Verb::Alias("describe", "status"),
         Verb::Alias("health", "clusterDiagnose"),
+        Verb::Command(super::cluster_clients::CLIENTS),
         Verb::Command(CommandSpec {
             name: "cluster alter",
             about: "Change settings of all brokers; with a catalog, also of later ones",

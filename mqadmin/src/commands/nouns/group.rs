@@ -1,4 +1,4 @@
-//! The subcommands (verbs) of `mqadmin group`, which create, describe, change, pause, seek and delete consumer groups.
+//! The subcommands (verbs) of `mqadmin group`, which create, describe, change, pause and seek consumer groups.
 //!
 //! A group has settings at each broker set (a master and its slaves): RocketMQ's fixed fields, and
 //! free-form *attributes* such as `consume.rate`. A server-side message filter may be *attached* to a group.
@@ -18,7 +18,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::{Failure, FailureKind};
-use crate::operations::groups::{GroupUpdate, delete_group, parse_retry_policy};
+use crate::operations::groups::{GroupUpdate, parse_retry_policy};
 use crate::operations::offsets::{NewOffsets, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
@@ -57,13 +57,7 @@ pub(super) const NOUN: Noun = Noun {
             confirmation: None,
             run: &Run::of(alter),
         }),
-        Verb::Command(CommandSpec {
-            name: "group delete",
-            about: "Delete a consumer group with its retries and dead letters",
-            example: "group delete billing",
-            confirmation: Some("deletes the consumer group with its retries and dead letters"),
-            run: &Run::of(delete),
-        }),
+        Verb::Command(super::group_delete::DELETE),
         Verb::Command(CommandSpec {
             name: "group seek",
             about: "Move a group to the start, the end or a time",
@@ -122,18 +116,6 @@ struct AlterArgs {
     /// Removes this attribute; may be repeated
     #[arg(long)]
     unset: Vec<String>,
-}
-
-#[derive(Args)]
-#[command(mut_arg("cluster", optional_cluster))]
-struct DeleteArgs {
-    /// The consumer group
-    group: String,
-    /// Deletes its offsets too; otherwise a new group of this name continues from them
-    #[arg(long)]
-    with_offsets: bool,
-    #[arg(short, long = "clusterName")]
-    cluster: Option<String>,
 }
 
 #[derive(Args)]
@@ -245,26 +227,6 @@ async fn write_changes(
     let done = update.run(cx, target).await?;
     Ok(
         settings::result_report(Kind::Group, name, result_verb, &done.brokers)
-            .with_failures(done.failures),
-    )
-}
-
-async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
-    let target = Target::of_cluster(args.cluster.as_deref())
-        .or_only_cluster(cx)
-        .await?;
-    let done = delete_group(cx, &target, &args.group, args.with_offsets).await?;
-    // A warning means that the group's settings were not found. With `--with-offsets`, leftover offsets may still have
-    // been deleted, so that case does not count as "found nothing".
-    let result_verb = if done.warning.is_some() {
-        "does not exist"
-    } else {
-        "deleted"
-    };
-    Ok(
-        settings::result_report(Kind::Group, &args.group, result_verb, &done.brokers)
-            .found_nothing(done.warning.is_some() && !args.with_offsets)
-            .with_warnings(done.warning)
             .with_failures(done.failures),
     )
 }

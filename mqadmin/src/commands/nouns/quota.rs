@@ -2,7 +2,7 @@
 //! as an attribute of its owner: a topic, a consumer group or a user (also called an account).
 
 use clap::{Args, ValueEnum};
-use minimq_protocol::internal::attributes::{CONSUME_RATE, SEND_BYTES, SEND_RATE};
+use minimq_protocol::internal::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES, SEND_RATE};
 
 use super::differences::with_value_diff;
 use super::settings::{Changes, Setting};
@@ -23,7 +23,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("list", "quotaStatus"),
         Verb::Command(CommandSpec {
             name: "quota set",
-            about: "Limit how fast a topic, group or user may send or consume at each broker",
+            about: "Limit the rate of a topic, group or user at each broker, or the size of a topic",
             example: "quota set user shop send.rate=1000 consume.rate=2000",
             confirmation: None,
             run: &Run::of(async |cx, args: &SetArgs| {
@@ -58,7 +58,7 @@ struct Owner {
 struct SetArgs {
     #[command(flatten)]
     owner: Owner,
-    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users
+    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users. log.bytes=N limits the size of a topic
     #[arg(required = true)]
     limits: Vec<Setting>,
 }
@@ -67,7 +67,7 @@ struct SetArgs {
 struct UnsetArgs {
     #[command(flatten)]
     owner: Owner,
-    /// send.rate, send.bytes or consume.rate
+    /// send.rate, send.bytes, consume.rate or log.bytes
     #[arg(required = true)]
     quotas: Vec<String>,
 }
@@ -84,7 +84,7 @@ enum OwnerKind {
 impl OwnerKind {
     fn supported_quotas(self) -> &'static [&'static str] {
         match self {
-            Self::Topic => &[SEND_RATE.key, SEND_BYTES.key],
+            Self::Topic => &[SEND_RATE.key, SEND_BYTES.key, LOG_BYTES.key],
             Self::Group => &[CONSUME_RATE.key],
             Self::User => &[SEND_RATE.key, SEND_BYTES.key, CONSUME_RATE.key],
         }

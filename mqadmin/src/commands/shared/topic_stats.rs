@@ -4,6 +4,7 @@
 //! The last argument of `screen_columns` names the columns that a narrow terminal may drop.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -15,7 +16,7 @@ use crate::options::values::within;
 use crate::output::columns::{Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::disk::forecasts;
+use crate::queries::disk::{SetForecast, forecasts};
 use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal, topics, totals};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -41,6 +42,10 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     let names = cx.admin.topics().await?;
     let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));
     let (totals, failures) = totals?;
+    let unlisted_bytes = failures
+        .is_empty()
+        .then(|| unlisted_bytes(&totals, &set_forecasts))
+        .flatten();
     let mut rows = Vec::from_iter(
         totals
             .into_iter()
@@ -77,12 +82,17 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     };
     let has_removed = rows.iter().any(|(_, total)| total.purged_bytes > 0);
     let removed_note = has_removed.then(|| "Removed messages were purged or have expired, and take space until their log files expire.".to_owned());
+    let unlisted_note = unlisted_bytes.filter(|bytes| *bytes > 0).map(|bytes| format!(
+        "~{} of the log belong to deleted topics, to those that you may not see, or to the brokers themselves. They too stay until their log files expire.",
+        text::size(bytes)
+    ));
     Ok(
-        Report::new(json!({ "topics": json_rows(&rows, columns), "disks": disks }))
+        Report::new(json!({ "topics": json_rows(&rows, columns), "estimatedUnlistedBytes": unlisted_bytes, "disks": disks }))
             .screen_columns(&rows, columns, &["#In/s"])
             .line("")
             .line(note)
             .lines(removed_note)
+            .lines(unlisted_note)
             .lines(
                 set_forecasts
                     .iter()
@@ -90,6 +100,17 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
             )
             .with_failures(failures),
     )
+}
+
+/// The bytes of the logs that belong to none of these topics, or 0 if the error of the estimates could explain them.
+fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -> Option<u64> {
+    let listed: u64 = totals.values().filter_map(TopicTotal::bytes_on_disk).sum();
+    let logs = sets
+        .iter()
+        .map(|set| set.forecast.log_bytes)
+        .reduce(u64::saturating_add)?;
+    let unlisted = logs.saturating_sub(listed);
+    Some(if unlisted > listed / 10 { unlisted } else { 0 })
 }
 
 /// `topicList` with stats. If the output is not a terminal, the table omits sizes and lag times (the JSON has them),

@@ -21,7 +21,9 @@ type Problem = (Severity, Markup);
 
 fn server_problems(overview: &Overview) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for finding in diagnosis::server_findings(&overview.state) {
+    let mut findings = diagnosis::server_findings(&overview.state);
+    findings.retain(|finding| !finding.is_hidden_from_account());
+    for finding in findings {
         let text = html! {
             b { bdi { (finding.subject) } ":" } " " (sentence(&finding.reason))
             br; span.dim { (sentence(&finding.remedy)) }
@@ -57,6 +59,9 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
 /// waited for `LATE_AFTER` and it is not catching up.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
+    if group.is_paused {
+        return Some(html! { "Group " (link) " is paused. " (group.total.sentence()) });
+    }
     if group.members.is_empty() {
         return Some(
             html! { "Group " (link) " is " (count(group.total.messages, "message")) " behind, and has no members." },
@@ -104,7 +109,7 @@ fn is_rechecked_by_home_page(finding: &Finding) -> bool {
             "dead letters",
             "group stays behind",
             "group without consumers",
-            "not examined",
+            "group paused",
         ]
         .contains(&finding.kind)
 }

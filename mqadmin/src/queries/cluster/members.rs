@@ -81,6 +81,7 @@ impl Sources<'_> {
             cluster: cluster.to_owned(),
             name: name.clone(),
             nodes: Vec::new(),
+            has_closed_routes: false,
         }));
         sets.sort_by(|a, b| a.cluster.cmp(&b.cluster));
         sets

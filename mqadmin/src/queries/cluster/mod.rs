@@ -10,6 +10,7 @@ mod node;
 mod set;
 mod summary;
 
+use futures_util::future::join_all;
 use minimq_protocol::body::BrokerReplicasInfo;
 
 pub(crate) use self::name_server::{Elections, NameServer};
@@ -74,7 +75,10 @@ impl ClusterState {
             name_servers: &name_servers,
             election_state: &elected,
         };
-        let sets = sources.sets(cx, cluster, nodes).await;
+        let mut sets = sources.sets(cx, cluster, nodes).await;
+        if !lack_majority(&name_servers) {
+            join_all(sets.iter_mut().map(|set| set.check_routes(cx, &topology))).await;
+        }
         Ok(Self {
             layout: layout_of(&sets),
             topology,

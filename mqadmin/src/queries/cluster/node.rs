@@ -133,7 +133,7 @@ impl Node {
         self.has_setting("brokerRole", "SYNC_MASTER") && !self.has_stat(NEEDS_NO_SLAVE)
     }
 
-    fn has_setting(&self, key: &str, value: &str) -> bool {
+    pub(super) fn has_setting(&self, key: &str, value: &str) -> bool {
         self.config.get(key).is_some_and(|actual| actual == value)
     }
 

@@ -1,8 +1,12 @@
 //! The state of a broker set as mqadmin observes it. A *broker set* is a master and its slaves, which share a broker
 //! name and replicate one commit log. A `Node` is one of these members.
 
+use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::perm;
+
 use super::node::Node;
-use crate::connection::context::BrokerAddress;
+use crate::connection::context::{BrokerAddress, Context};
+use crate::connection::topology::{CatalogView, Topology};
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {
@@ -11,6 +15,8 @@ pub(crate) struct BrokerSet {
     pub(crate) name: String,
     /// The members, including those that are down. Empty if only the set's name is known.
     pub(crate) nodes: Vec<Node>,
+    /// Whether the routes keep producers away from a master that would take their messages.
+    pub(crate) has_closed_routes: bool,
 }
 
 impl BrokerSet {
@@ -54,6 +60,28 @@ impl BrokerSet {
             }));
         }
         &mut self.nodes[index]
+    }
+
+    /// Looks at the route of the topic that is named after the set. A set that is being drained is closed on purpose.
+    pub(super) async fn check_routes(&mut self, cx: &Context, topology: &Topology) {
+        let is_active = |catalog: &CatalogView| {
+            catalog
+                .state_of(&self.name)
+                .is_none_or(|state| state == SetState::Active)
+        };
+        let is_open = |master: &Node| {
+            master.broker.state.is_healthy()
+                && master.has_setting("brokerTopicEnable", "true")
+                && perm::is_writable(number(&master.config, "brokerPermission") as i32)
+        };
+        if self.master().is_some_and(is_open)
+            && topology.catalogs.iter().all(is_active)
+            && let Ok(route) = cx.admin.topic_route(&self.name).await
+        {
+            let mut queues = route.data.queue_datas.iter();
+            self.has_closed_routes = queues
+                .any(|queues| queues.broker_name == self.name && !perm::is_writable(queues.perm));
+        }
     }
 
     /// Sets each slave's replication lag, relative to the end of the master's commit log.

@@ -141,6 +141,9 @@ impl ClusterState {
         let Some(master) = set.master() else {
             return SendAvailability::Refused("no master answers".to_owned());
         };
+        if set.has_closed_routes {
+            return SendAvailability::Refused("the routes are closed".to_owned());
+        }
         // Without a replication report, assume that all running slaves are in sync.
         let in_sync_slaves = master
             .replication

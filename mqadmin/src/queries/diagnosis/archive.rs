@@ -114,7 +114,10 @@ fn check_retention_differences(
                 "retention differs",
                 format!("topic {topic}: {}", Vec::from_iter(per_broker).join(", ")),
                 "how long a message is kept depends on the broker that gets it",
-                format!("`mqadmin topic alter {topic} -c {cluster} --set reserve.time=TIME` sets one time"),
+                format!(
+                    "`mqadmin topic alter {} -c {cluster} --set reserve.time={}` gives all the longest time",
+                    text::quoted(topic), hours.values().max().unwrap_or(&0)
+                ),
             ));
         }
     }

@@ -8,7 +8,7 @@ use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
 use minimq_protocol::internal::catalog::setting::Kind;
 
-use super::{Finding, Severity, causes, finding};
+use super::{Finding, KIND_NOT_EXAMINED, Severity, causes, finding};
 use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ pub(super) async fn examine(
         let (severity, kind, reason, remedy) = if failure.is_denied() {
             (
                 Severity::Warning,
-                "not examined",
+                KIND_NOT_EXAMINED,
                 "the name servers show it only to their administrators".to_owned(),
                 "use an admin account",
             )

@@ -1,9 +1,9 @@
 //! Part of the cluster diagnosis: separates root causes from their symptoms, so that each cause is reported once. A
 //! node is a `minimq node` process, which runs a broker and possibly a name server.
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::internal::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
 
-use super::{Finding, KIND_UNHEALTHY};
+use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 
 /// The kinds of findings (diagnosed problems) in which one cause produces the same `reason` text at every affected
@@ -11,7 +11,7 @@ use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 const MERGEABLE_KINDS: [&str; 5] = [
     KIND_UNHEALTHY,
     "at risk",
-    "not examined",
+    KIND_NOT_EXAMINED,
     "archive failing",
     "name server without leader",
 ];
@@ -66,6 +66,29 @@ pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
 pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> bool {
     set.nodes.iter().any(|node| is_lost(state, node))
         && (set.lacks_members() || set.master().is_none())
+}
+
+/// The advice to force an election, if the set waits for a member that is down because no running one is known to have all
+/// acknowledged messages.
+pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
+    let running = || set.nodes.iter().filter(|node| node.is_running());
+    let is_unelectable = |node: &Node| {
+        node.is_in_sync() == Some(false) && node.is_broker_reachable()
+            || node.has_stat(LOG_IN_DOUBT)
+    };
+    let waits = set.master().is_none()
+        && !set.lacks_members()
+        && set.running_count() < set.nodes.len()
+        && running().all(is_unelectable);
+    let epoch = |node: &Node| node.broker.stat("commitLogEpoch")?.parse::<i64>().ok();
+    // A member with an empty disk has no users yet, so it does not tell its log.
+    let best = running()
+        .filter(|node| node.broker.stats.is_ok())
+        .max_by_key(|node| (epoch(node), node.broker.log_end()));
+    Some(format!(
+        "No running member is known to have all acknowledged messages. If the other is gone for good, `mqadmin broker elect {} --force` goes on with the newest log, and loses what that lacks",
+        best.filter(|_| waits)?.addr()
+    ))
 }
 
 /// Whether a problem of a running node follows from the loss of others.

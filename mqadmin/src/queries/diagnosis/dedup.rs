@@ -10,6 +10,7 @@ use minimq_protocol::internal::dedup::{SHORT_WINDOW, WINDOW_ATTRIBUTE};
 use minimq_protocol::perm;
 
 use super::{Finding, Master, Severity, finding};
+use crate::output::text;
 
 /// Finds deduplicated topics that are writable at several broker sets (each a master and its slaves). A set recognizes
 /// only the repeats of messages that it has stored itself.
@@ -38,7 +39,10 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
             "dedup on several sets",
             format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
             "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy and mini-MQ's client stay with one set",
-            "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only (`mqadmin topic alter TOPIC --set perm=4 -b SET` at the others)",
+            format!(
+                "if classic producers send to it, let them use a queue selector, or leave the topic writable at one set only: `mqadmin topic alter {} --set perm=4 -b {}` closes one",
+                text::quoted(topic), names[1]
+            ),
         ));
         // The sets do not all have the same window.
         if window_by_set.values().min() != window_by_set.values().max() {
@@ -51,7 +55,11 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
                 "dedup windows differ",
                 format!("topic {topic}: {}", windows.join(", ")),
                 "whether a repeat is recognised depends on the set that gets it",
-                "give all sets the same with `mqadmin topic alter TOPIC --set dedup.window=SECONDS`",
+                format!(
+                    "give all sets the same, as with `mqadmin topic alter {} --set dedup.window={}`",
+                    text::quoted(topic),
+                    window_by_set.values().filter_map(|window| (*window)?.parse::<i64>().ok()).max().unwrap_or(0)
+                ),
             ));
         }
     }

@@ -99,7 +99,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                     "if such a broker gets the topic, the group gets its messages unfiltered",
                 ),
             };
-            let remedy = "repeat `mqadmin filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
+            let remedy = "repeat your `filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
             findings.push(
                 finding(severity, FINDING_KIND, what, why, remedy).with_group(&attachment.group),
             );
@@ -116,7 +116,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
             FINDING_KIND,
             format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, masters_except(&entry.brokers)),
             "a command has missed a broker, or the broker is new",
-            "`mqadmin filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
+            "`filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
         ));
     }
 }

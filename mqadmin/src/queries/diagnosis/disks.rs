@@ -9,7 +9,7 @@ use crate::queries::cluster::Node;
 use crate::queries::disk;
 
 const FREE_SPACE_REMEDY: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
-                          `mqadmin cluster alter --set fileReservedTime=HOURS` shortens the retention";
+    docs/operate/retain.md how to remove one topic's bytes without losing those of others";
 
 /// Returns the finding for the node's disk, if the disk is nearly full or causes problems.
 pub(super) fn examine(node: &Node) -> Option<Finding> {

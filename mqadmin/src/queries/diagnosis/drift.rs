@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
+use serde_json::Value;
 
 use super::replicas::differing_accounts;
 use super::{Finding, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
+use crate::output::text;
 use crate::queries::brokers::config;
 use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
 use crate::queries::topics::{RETENTION_KEYS, has_priorities};
@@ -27,32 +29,33 @@ struct DriftCategory {
     kind: &'static str,
     noun: &'static str,
     reason: &'static str,
-    remedy: &'static str,
+    /// The words of `mqadmin` that give an item of this name a value, up to `KEY=VALUE`.
+    command: fn(&str) -> String,
 }
 
 const TOPICS: DriftCategory = DriftCategory {
     kind: "topic settings differ",
     noun: "topic",
     reason: "what becomes of a message depends on the set that gets it",
-    remedy: "give all sets the right value with `mqadmin topic alter TOPIC --set KEY=VALUE`",
+    command: |topic| format!("topic alter {topic} --set"),
 };
 const GROUPS: DriftCategory = DriftCategory {
     kind: "group settings differ",
     noun: "group",
     reason: "how a message is delivered depends on the set that has it",
-    remedy: "give all sets the right value with `mqadmin group alter GROUP --set KEY=VALUE`",
+    command: |group| format!("group alter {group} --set"),
 };
 const QUOTAS: DriftCategory = DriftCategory {
     kind: "quotas differ",
     noun: "account",
     reason: "the account's limit depends on the set that it uses",
-    remedy: "give all sets the right value with `mqadmin quota set user ACCOUNT QUOTA=N`",
+    command: |account| format!("quota set user {account}"),
 };
 const BROKER_CONFIG: DriftCategory = DriftCategory {
     kind: "broker keys differ",
     noun: "cluster",
     reason: TOPICS.reason,
-    remedy: "give all sets the right value in their files, or with `mqadmin cluster alter --set KEY=VALUE`",
+    command: |cluster| format!("cluster alter -c {cluster} --set"),
 };
 
 /// The settings at one set, by the name of the topic, group, account or cluster. `None` if they could not be read,
@@ -85,6 +88,22 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
 }
 
 impl DriftCategory {
+    /// Suggests the larger of two numbers, because a smaller time or limit could lose messages.
+    fn remedy(&self, name: &str, key: &str, values: [Option<&Value>; 2]) -> String {
+        let texts = values
+            .into_iter()
+            .flatten()
+            .map(|value| value_text(Some(value)));
+        let value = texts
+            .max_by_key(|text| text.parse::<i64>().ok())
+            .unwrap_or_default();
+        let setting = text::quoted(&format!("{key}={value}"));
+        format!(
+            "give all sets the right value, as with `mqadmin {} {setting}`",
+            (self.command)(&text::quoted(name))
+        )
+    }
+
     /// Adds a finding for each topic, group, account or cluster whose settings at some set differ from those at the
     /// first set that has it. `tables[i]` belongs to `sets[i]`. A set that lacks the item is not reported.
     fn report_differences(
@@ -104,11 +123,11 @@ impl DriftCategory {
                         value_text(actual.get(key))
                     )
                 };
-                let differences =
-                    Vec::from_iter(differing_keys(expected, actual).into_iter().map(describe));
-                if differences.is_empty() {
+                let keys = Vec::from_iter(differing_keys(expected, actual));
+                let Some(&first_key) = keys.first() else {
                     continue;
-                }
+                };
+                let differences = Vec::from_iter(keys.iter().copied().map(describe));
                 let subject = format!(
                     "{} {name} at {} and {}: {}",
                     self.noun,
@@ -123,7 +142,11 @@ impl DriftCategory {
                         self.kind,
                         subject,
                         self.reason,
-                        self.remedy,
+                        self.remedy(
+                            name,
+                            first_key,
+                            [expected.get(first_key), actual.get(first_key)],
+                        ),
                     )
                 });
             }

@@ -2,6 +2,7 @@
 //! topics, or the messages on that master are not consumed.
 
 use super::{Finding, Master, Severity, finding};
+use crate::output::text;
 use crate::queries::progress::GroupProgress;
 
 /// Adds a warning for each group that has connected members but is missing on such a master. Skips clusters with a
@@ -26,7 +27,11 @@ pub(super) fn examine(
         if let Some(master) = master_without_group {
             let subject = format!("group {group} at {}", master.address.broker_name);
             let reason = "that broker has one of the group's topics, and its messages wait";
-            let remedy = "add the group there with `mqadmin group create GROUP`";
+            let remedy = format!(
+                "add the group there with `mqadmin group create {} -b {}`",
+                text::quoted(group),
+                master.address.broker_name
+            );
             let warning = finding(Severity::Warning, "group missing", subject, reason, remedy);
             findings.push(warning.with_group(group));
         }

@@ -5,35 +5,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use minimq_client::{Delivery, Error};
+use minimq_client::Error;
 use minimq_protocol::body::{
-    Connection, ConsumeType, ConsumerRunningInfo, MessageModel, MessageQueue, ProcessQueueInfo,
-    ReceivedQueue,
+    Connection, ConsumeType, ConsumerRunningInfo, MessageModel, MessageQueue,
 };
 use minimq_protocol::name;
 
-use super::{Blocker, Finding, Master, Severity, Thresholds, finding, group_settings};
+use super::stuck::{self, MemberReports, ReceivedByGroup, queue_name};
+use super::{Finding, Master, Severity, Thresholds, finding, group_settings};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::answers::is_unsupported_request;
+use crate::queries::cluster::ClusterState;
 use crate::queries::dead_letters;
 use crate::queries::lag::{self, GroupLag, Scope, Trend};
-use crate::queries::one_queue::{describe_message, first_unfinished, message_at};
 use crate::queries::progress::{GroupProgress, with_members};
 
 /// Maximum number of groups whose members are asked for their queues, which takes a request to every member.
 const MAX_QUERIED_GROUPS: usize = 200;
+/// A group that has been idle for a shorter time may just be restarting, so nothing suggests deleting it.
+const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
 
 /// Finds groups that stay behind or have no consumers, duplicate client ids, queues without an owner, stuck members,
 /// and dead letters. Returns the errors that left the check incomplete.
 pub(super) async fn examine(
     cx: &Context,
+    state: &ClusterState,
     masters: &[Master<'_>],
     limits: Thresholds,
     findings: &mut Vec<Finding>,
 ) -> Result<Vec<String>, Failure> {
-    let [stuck_after, late_after] = [limits.stuck, limits.late].map(Duration::from_secs);
     let addrs = Vec::from_iter(masters.iter().map(|master| master.address.addr.clone()));
     let (lags, mut failures) = lag::read(cx, &addrs, Scope::All).await?;
     let groups = with_members(cx, &lags, &mut failures).await;
@@ -45,7 +47,7 @@ pub(super) async fn examine(
             "dead letters",
             format!("group {group}: {count} not handled"),
             "the group has given up on them, and they expire like all messages",
-            "`mqadmin dlq list GROUP` shows why; `dlq replay` sends them again, `dlq discard` gives up on them",
+            format!("`mqadmin dlq list {}` shows why; `dlq replay` sends them again, `dlq discard` gives up on them", text::quoted(group)),
         )
         .with_group(group)
     }));
@@ -59,61 +61,115 @@ pub(super) async fn examine(
                 .any(|master| text.contains(&master.address.addr))
         })
         .collect();
-    findings.extend(
-        lags.iter()
-            .filter_map(|group| find_lag_problem(group, late_after)),
-    );
     let received = received_queues(cx, &groups).await;
     check_receiving_groups(&received, findings);
     group_settings::examine(masters, &groups, findings);
     check_duplicate_ids(&groups, findings);
-    check_members(cx, &groups, &received, stuck_after, findings).await;
+    let reports = check_members(cx, &groups, findings).await;
+    check_unowned_queues(cx, &reports, &received, findings).await;
+    let stuck = stuck::examine(cx, &groups, &reports, &received, limits).await;
+    // A group that is stuck falls behind too, which would be the same cause again.
+    let stuck_groups = BTreeSet::from_iter(stuck.iter().filter_map(|found| found.group.as_ref()));
+    let others = lags.iter().filter(|lag| !stuck_groups.contains(&lag.group));
+    findings.extend(others.filter_map(|lag| find_lag_problem(lag, limits.late_after())));
+    findings.extend(stuck);
+    if state.sets.iter().all(|set| set.master().is_some()) {
+        check_subscribed_topics(cx, &groups, findings).await?;
+    }
     Ok(failures)
+}
+
+/// Finds subscriptions to topics that do not exist. The topics of a set that is down would look the same.
+async fn check_subscribed_topics(
+    cx: &Context,
+    groups: &[GroupProgress],
+    findings: &mut Vec<Finding>,
+) -> Result<(), Failure> {
+    let existing = BTreeSet::from_iter(cx.admin.topics().await?);
+    for GroupProgress {
+        group, subscribed, ..
+    } in groups
+    {
+        for topic in subscribed
+            .difference(&existing)
+            .filter(|topic| !topic.starts_with(name::RETRY_PREFIX))
+        {
+            findings.push(finding(
+                Severity::Warning,
+                "subscribed topic missing",
+                format!("group {group}: topic {topic}"),
+                "its members subscribe to a topic that does not exist, so they get nothing from it",
+                format!("correct the name in the consumer (`mqadmin topic list` shows the topics), or run `mqadmin topic create {}`", text::quoted(topic)),
+            ).with_group(group));
+        }
+    }
+    Ok(())
 }
 
 /// At most one finding about a group's lag.
 fn find_lag_problem(group: &GroupLag, late_after: Duration) -> Option<Finding> {
-    let lag_finding = if group.members.is_empty() {
+    let lag_finding = if group.total.waiting == 0 {
+        return None;
+    } else if group.is_paused {
+        paused_finding(group)
+    } else if group.members.is_empty() {
         no_consumers_finding(group)
     } else {
-        stays_behind_finding(group, late_after)
+        stays_behind_finding(group, late_after)?
     };
-    Some(lag_finding?.with_group(&group.group))
+    Some(lag_finding.with_group(&group.group))
 }
 
-fn no_consumers_finding(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding> {
-    let count = text::count_as(total.waiting, "message waits", "messages wait");
+fn waiting_text(GroupLag { group, total, .. }: &GroupLag) -> String {
+    format!(
+        "group {group}: {}",
+        text::count_as(total.waiting, "message waits", "messages wait")
+    )
+}
+
+fn paused_finding(group: &GroupLag) -> Finding {
+    finding(
+        Severity::Warning,
+        "group paused",
+        waiting_text(group),
+        "it gets no messages, and those that wait expire as usual",
+        format!("`mqadmin group resume {}`", text::quoted(&group.group)),
+    )
+}
+
+fn no_consumers_finding(group: &GroupLag) -> Finding {
     let mut reason = "no member is connected to any master".to_owned();
-    if total.oldest_age >= Some(lag::LATE_AFTER) {
+    if group.total.oldest_age >= Some(lag::LATE_AFTER) {
         reason += &format!(
             ", and the oldest message has waited {}",
-            total.oldest_age_text()
+            group.total.oldest_age_text()
         );
     }
-    if total.has_deployed_filter {
+    if group.total.has_deployed_filter {
         reason += "; the group's filter may yet drop some of these messages";
     }
-    (total.waiting > 0).then(|| {
-        finding(
-            Severity::Warning,
-            "group without consumers",
-            format!("group {group}: {count}"),
-            reason,
-            "start a consumer, or delete the group with `mqadmin group delete GROUP`",
-        )
-    })
+    let remedy = if group.idle_time() >= Some(ABANDONED_AFTER) {
+        "start a consumer. `mqadmin group list --idle 1d` lists the groups that may be abandoned, and `group delete` has the same option"
+    } else {
+        "start a consumer"
+    };
+    finding(
+        Severity::Warning,
+        "group without consumers",
+        waiting_text(group),
+        reason,
+        remedy,
+    )
 }
 
 fn stays_behind_finding(group: &GroupLag, late_after: Duration) -> Option<Finding> {
     let (topic, lag) = group.most_delayed_topic(late_after)?;
     let name = text::quoted(&group.group);
     let reason = match lag.rates_text() {
-        _ if group.is_paused => "the group is paused".to_owned(),
         Some(rates) => format!("each second, {rates}"),
         None => "the members do not finish the messages in time".to_owned(),
     };
     let remedy = match lag.trend() {
-        _ if group.is_paused => format!("`mqadmin group resume {name}`"),
         Some(Trend::Shrinking) => "wait, or add members to catch up sooner".to_owned(),
         _ => format!(
             "add members or speed up their handler; `mqadmin group describe {name}` shows whether a single queue is stuck"
@@ -176,18 +232,12 @@ fn check_duplicate_ids(groups: &[GroupProgress], findings: &mut Vec<Finding>) {
     }
 }
 
-/// What the members have reported, by client id.
-type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
-
-/// Asks the connected members of groups for their queues. Finds queues that nobody consumes and members that finish
-/// nothing.
-async fn check_members(
+/// Asks the connected members of groups for their queues. Returns the reports of the groups that pull.
+async fn check_members<'g>(
     cx: &Context,
-    groups: &[GroupProgress],
-    received: &ReceivedByGroup<'_>,
-    stuck_after: Duration,
+    groups: &'g [GroupProgress],
     findings: &mut Vec<Finding>,
-) {
+) -> Vec<(&'g GroupProgress, MemberReports)> {
     // Ask push consumers (`ConsumePassively`) and POP consumers, but not pull consumers.
     let asked: Vec<&GroupProgress> = groups
         .iter()
@@ -228,14 +278,16 @@ async fn check_members(
                     "member does not answer",
                     format!("group {}", group.group),
                     error.to_string(),
-                    "`mqadmin consumerStatus -g` asks its members one by one",
+                    format!(
+                        "`mqadmin consumerStatus -g {}` asks its members one by one",
+                        text::quoted(&group.group)
+                    ),
                 )
                 .with_group(&group.group),
             ),
         }
     }
-    check_unowned_queues(cx, &reports, received, findings).await;
-    check_stuck_members(cx, &reports, stuck_after, findings).await;
+    reports
 }
 
 fn is_receiving_member(member: &ConsumerRunningInfo) -> bool {
@@ -254,9 +306,6 @@ async fn query_members(cx: &Context, group: &GroupProgress) -> Result<MemberRepo
     }
     Ok(reports)
 }
-
-/// The queues from which each group receives single messages (RocketMQ's pop).
-type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
 /// Fetches the queues from which each group receives. Asks the masters to which its members are connected, so no routes
 /// are needed.
@@ -297,7 +346,7 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "too many in flight",
                 format!("group {group} at {broker}"),
                 "it gets no new messages until it acknowledges some",
-                "`mqadmin group describe GROUP` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together",
+                format!("`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together", text::quoted(group)),
             )
             .with_group(group)
         }));
@@ -308,7 +357,7 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 "no order",
                 format!("group {group} for {topic}"),
                 "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
-                "`mqadmin group alter GROUP --set consumeMessageOrderly=true`, or let the consumers ask for order",
+                format!("`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for order", text::quoted(group)),
             )
             .with_group(group)
         }));
@@ -371,146 +420,6 @@ async fn check_unowned_queues(
                 "it may be a rebalance under way (look again in half a minute); else see that all members subscribe alike and use one allocation",
             ).with_group(&group.group));
         }
-    }
-}
-
-fn queue_name(queue: &MessageQueue) -> String {
-    format!("{}-{}-{}", queue.topic, queue.broker_name, queue.queue_id)
-}
-
-/// The queues of which a member holds unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
-/// consumer's handler (`transaction_msg_count`).
-fn queues_with_messages(
-    info: &ConsumerRunningInfo,
-) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
-    let holds = |queue: &ProcessQueueInfo| {
-        !queue.dropped && (queue.cached_msg_count > 0 || queue.transaction_msg_count > 0)
-    };
-    info.mq_table.iter().filter(move |(_, queue)| holds(queue))
-}
-
-/// Whether no message of a queue was finished between two reports of its member.
-fn is_stalled(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered: bool) -> bool {
-    // An ordered consumer retries a failing message in place, so its last consume time advances without progress.
-    before.commit_offset == after.commit_offset
-        && (is_ordered || before.last_consume_timestamp == after.last_consume_timestamp)
-}
-
-/// Finds members that have messages and finish none. This takes two reports, because the messages may have just
-/// arrived.
-async fn check_stuck_members(
-    cx: &Context,
-    reports: &[(&GroupProgress, MemberReports)],
-    stuck_after: Duration,
-    findings: &mut Vec<Finding>,
-) {
-    let now_ms = text::now_ms();
-    let stuck_ms = i64::try_from(stuck_after.as_millis()).unwrap_or(i64::MAX);
-    let is_ordered = |info: &ConsumerRunningInfo| {
-        let ordered = info.properties.get(ConsumerRunningInfo::CONSUME_ORDERLY);
-        ordered.is_some_and(|word| word == "true")
-    };
-    // Suspect the members that hold messages and have consumed none for `stuck_after`. An ordered member with messages
-    // is always a suspect, because its retries advance its last consume time.
-    let mut suspects = Vec::new();
-    for (group, members) in reports {
-        suspects.extend(members.iter().filter_map(|(id, info)| {
-            let may_be_stuck = |queue: &ProcessQueueInfo| {
-                is_ordered(info) || now_ms - queue.last_consume_timestamp >= stuck_ms
-            };
-            queues_with_messages(info)
-                .any(|(_, queue)| may_be_stuck(queue))
-                .then_some((*group, id, info))
-        }));
-    }
-    if suspects.is_empty() {
-        return;
-    }
-    // Ask the suspects again after `stuck_after`, and compare the two reports.
-    tokio::time::sleep(stuck_after).await;
-    let answers = cx
-        .map_concurrently(&suspects, |(group, id, _)| {
-            cx.admin.running_info(&group.group, id, false)
-        })
-        .await;
-    let mut blocked = Vec::new();
-    for ((group, id, before), after) in suspects.iter().zip(answers) {
-        // A member that has left meanwhile is not stuck.
-        let Ok(after) = after else { continue };
-        let stalled: Vec<_> = queues_with_messages(&after)
-            .filter(|(queue, current)| {
-                let same = queues_with_messages(before).find(|(other, _)| other == queue);
-                same.is_some_and(|(_, earlier)| is_stalled(earlier, current, is_ordered(&after)))
-            })
-            .collect();
-        // Only clustering groups get a "blocked queue" finding: its remedy, `group skip`, cannot move a broadcasting
-        // member.
-        if group.model == Some(MessageModel::Clustering) {
-            let first = stalled.iter().map(|(queue, current)| {
-                (&group.group, (*queue).clone(), first_unfinished(current))
-            });
-            blocked.extend(first);
-        }
-        let group = &group.group;
-        let queues: Vec<String> = stalled
-            .iter()
-            .map(|(queue, current)| {
-                let count = current.cached_msg_count.max(current.transaction_msg_count);
-                format!("{count} of {}", queue_name(queue))
-            })
-            .collect();
-        if !queues.is_empty() {
-            findings.push(finding(
-                Severity::Warning,
-                "member without progress",
-                format!("{id} in group {group} holds messages: {}", queues.join(", ")),
-                format!("it finished none of them within {} s, and those behind them wait", stuck_after.as_secs()),
-                "see what its handler waits for: `mqadmin consumerStatus -g GROUP -i CLIENT -s` shows the threads of Java clients",
-            ).with_group(group));
-        }
-    }
-    let blockers = cx.map_concurrently(&blocked, |(group, queue, offset)| {
-        blocked_queue_finding(cx, group, queue, *offset)
-    });
-    findings.extend(blockers.await);
-}
-
-/// Names the message that blocks a queue, and the command that takes the group past it.
-async fn blocked_queue_finding(
-    cx: &Context,
-    group: &str,
-    queue: &MessageQueue,
-    offset: i64,
-) -> Finding {
-    // Ignore read errors: the remedy needs only the offset.
-    let message = message_at(cx, queue, offset).await.ok().flatten();
-    let message = message.as_ref();
-    let [quoted_group, topic, broker] = [group, &queue.topic, &queue.broker_name].map(text::quoted);
-    let command = format!(
-        "mqadmin group skip {quoted_group} -t {topic} -b {broker} --queue {} --offset {offset} --dead-letter",
-        queue.queue_id
-    );
-    let keys = message.into_iter().flat_map(Delivery::keys);
-    let blocker = Blocker {
-        queue: queue.clone(),
-        offset,
-        id: message.map(Delivery::id),
-        keys: keys.map(str::to_owned).collect(),
-    };
-    let blocked_finding = finding(
-        Severity::Warning,
-        "blocked queue",
-        format!(
-            "group {group}: {} blocks {}",
-            describe_message(message, offset),
-            queue_name(queue)
-        ),
-        "its handler fails again and again, or does not return",
-        format!("mend the handler, or move the message to the dead letters: `{command}`"),
-    );
-    Finding {
-        blocker: Some(blocker),
-        ..blocked_finding.with_group(group)
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
 
 use super::{Finding, Severity, finding};
+use crate::output::text;
 use crate::queries::cluster::Node;
 use crate::queries::topics::RETENTION_KEYS;
 
@@ -80,9 +81,19 @@ fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> F
             "how the set behaves depends on which member is master",
         ),
     };
+    // The largest number, because a smaller time or limit could lose messages.
+    let suggested = members
+        .iter()
+        .max_by_key(|(_, value)| value.parse::<i64>().ok());
+    let (addr, value) = suggested.unwrap_or((&"", &""));
     let remedy = match CLUSTER_KEYS.contains(&key) {
-        true => format!("`mqadmin cluster alter --set {key}=VALUE` sets it on all brokers, and `broker alter HOST:PORT` on one"),
-        false => "start all members with the same value; `mqadmin broker describe HOST:PORT` shows where each comes from".to_owned(),
+        true => format!(
+            "give all brokers the right value, as with `mqadmin cluster alter --set {}`",
+            text::quoted(&format!("{key}={value}"))
+        ),
+        false => format!(
+            "start all members with the same value; `mqadmin broker describe {addr}` shows where that member's comes from"
+        ),
     };
     finding(
         Severity::Warning,

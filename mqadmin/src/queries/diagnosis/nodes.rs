@@ -3,6 +3,8 @@
 //!
 //! A *set* is a master and its slaves. The arguments of `finding` are severity, kind, subject, reason and remedy.
 
+use minimq_protocol::internal::health::ProblemKind;
+
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::health::Health;
@@ -55,6 +57,12 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     } else {
         "has one copy less"
     };
+    let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, check its log and its network";
+    let remedy = match causes::forced_election(set) {
+        // A new machine would not end the wait.
+        Some(forcing) => format!("start `minimq node` on that machine, with its data. {forcing}"),
+        None => start.to_owned(),
+    };
     // Losing a node that runs a name server is an error, because the whole cluster depends on the name servers.
     let is_error = is_halted || node.is_registered || node.name_server_addr().is_some();
     finding(
@@ -66,7 +74,7 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
         "replica away",
         node.title(),
         format!("the node does not answer, so {} {effect}", set.name),
-        "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, check its log and its network",
+        remedy,
     )
 }
 
@@ -104,15 +112,19 @@ fn unregistered_finding(node: &Node) -> Finding {
 /// The findings for the problems that a node reports about itself. Problems caused by its disk are replaced by one disk
 /// finding, and mere symptoms of other nodes being down are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // Skip the replication error: the replication check reports it with a better remedy.
+    // Skip the replication error: the replication check reports it with a better remedy. It also explains why a slave
+    // is behind.
     let replication_error = node
         .replication
         .as_ref()
         .and_then(|info| info.trouble.as_ref());
+    let is_not_copying = replication_error.is_some() && !node.is_master();
     let unexplained = node.problems().filter(|problem| {
-        !disks::explains(node, problem)
-            && !causes::is_symptom(state, set, problem)
-            && replication_error != Some(&problem.reason)
+        let is_explained = disks::explains(node, problem)
+            || causes::is_symptom(state, set, problem)
+            || replication_error == Some(&problem.reason)
+            || (is_not_copying && problem.kind == ProblemKind::Replication);
+        !is_explained
     });
     let mut findings = Vec::from_iter(disks::examine(node));
     findings

@@ -1,4 +1,4 @@
-//! Part of the cluster diagnosis: finds the topics, groups and accounts that a rate quota has throttled in the last
+//! Part of the cluster diagnosis: finds the topics, groups and accounts that a quota has throttled in the last
 //! minute.
 
 use super::{Finding, Severity, finding};
@@ -53,7 +53,9 @@ fn throttling_warning(quota: &Quota) -> Finding {
         ),
         reason,
         format!(
-            "if that is not intended, raise it with `mqadmin quota set {kind} {name} {key}=N -b {}`",
+            "if that is not intended, raise it, as with `mqadmin quota set {kind} {} {key}={} -b {}`",
+            text::quoted(name),
+            usage.limit.saturating_mul(2),
             quota.broker
         ),
     );

@@ -8,7 +8,7 @@
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
+use minimq_protocol::internal::health::{IS_LONE_NODE, Impact, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
 use crate::connection::context::{BrokerAddress, Context};
@@ -68,6 +68,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         .filter(|set| !causes::is_halted_by_lost_nodes(state, set))
     {
         findings.extend(check_has_master(state, set));
+        findings.extend(check_routes(set));
         findings.extend(check_filter_servers(state, set));
         let master = set.master();
         findings.extend(master.and_then(|master| check_has_slaves(state.layout, set, master)));
@@ -106,7 +107,7 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
             .iter()
             .any(|catalog| catalog.sets.contains_key(name));
         let removal = if is_in_catalog {
-            "use `mqadmin broker retire`"
+            &format!("use `mqadmin broker retire {name}`")
         } else {
             "the name servers forget it after absentBrokerKeepTime"
         };
@@ -135,7 +136,13 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
         _ if slaves.is_empty() => {
             "`mqadmin broker elections` shows its members. Start one of the in-sync set; a new set needs brokerId=0 and a brokerRole other than SLAVE"
         }
-        _ => "start its master; if that is lost, `mqadmin broker elect` makes a slave the master",
+        _ => &format!(
+            "start its master; if that is lost, `mqadmin broker elect {name}` makes a slave the master"
+        ),
+    };
+    let remedy = match causes::forced_election(set) {
+        Some(forcing) => format!("start the member that is down. {forcing}"),
+        None => remedy.to_owned(),
     };
     Some(finding(
         Severity::Error,
@@ -144,6 +151,19 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
         reason,
         remedy,
     ))
+}
+
+fn check_routes(set: &BrokerSet) -> Option<Finding> {
+    let name = &set.name;
+    set.has_closed_routes.then(|| {
+        finding(
+            Severity::Error,
+            "routes closed",
+            name,
+            "its master would take messages, but the name servers offer producers none of its queues, as after wipeWritePerm",
+            format!("`mqadmin addWritePerm -b {name}` opens them"),
+        )
+    })
 }
 
 /// The finding for a master that cannot accept slaves, or that should have one and has none.
@@ -211,12 +231,22 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 
 fn check_replicating(slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    let remedy = "check that it reaches its master, and read the logs of both; until then new messages have one copy less";
+    // A slave that merely cannot reach its master stays ready.
+    let needs_operator = (slave.problems())
+        .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
+    let remedy = match needs_operator {
+        true => {
+            "waiting does not help, so do what is said above; to empty a node, move its whole data folder away"
+        }
+        false => {
+            "check that it reaches its master, and read the logs of both; until then new messages have one copy less"
+        }
+    };
     Some(finding(
         Severity::Error,
         "nothing copied",
         slave.title(),
-        error,
+        error.replace("HOST:PORT", slave.addr()),
         remedy,
     ))
 }
@@ -273,8 +303,8 @@ pub(super) async fn differing_accounts<'p>(
     differing.map(|(broker, _)| (first, broker)).collect()
 }
 
-/// Adds a finding for each broker whose accounts or white lists differ from those of its set's first member, which is
-/// the master if there is one.
+/// Adds a finding for each broker whose accounts or white lists differ from those of its master. Without a master,
+/// no member could have copied them.
 pub(super) async fn check_accounts(
     cx: &Context,
     alive: &[&BrokerAddress],
@@ -290,7 +320,7 @@ pub(super) async fn check_accounts(
         }
     };
     let sets = alive.chunk_by(|member, other| same_set(member, other));
-    for set in sets.filter(|members| members.len() > 1) {
+    for set in sets.filter(|members| members.len() > 1 && members[0].id == 0) {
         for (first, broker) in differing_accounts(cx, set).await {
             findings.push(finding(
                 Severity::Warning,
@@ -332,4 +362,62 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
             remedy,
         )
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::body::HaRuntimeInfo;
+    use minimq_protocol::internal::health::{ProblemKind, ProblemList};
+
+    use super::super::server_findings;
+    use super::*;
+    use crate::queries::health::Health;
+
+    #[test]
+    fn a_slave_that_keeps_its_messages_is_one_finding_with_its_own_address() {
+        let error = "this slave keeps them: `mqadmin broker elect HOST:PORT --force`";
+        let mut problems = ProblemList::default();
+        for reason in [
+            &format!("{error}. It serves no consumers"),
+            "it is behind",
+            "it has yet to copy all",
+        ] {
+            problems.add(Impact::NotReady, ProblemKind::Replication, Some(reason));
+        }
+        let nodes = [(0, ProblemList::default()), (1, problems)].map(|(id, problems)| {
+            let mut node = Node::absent(BrokerAddress {
+                cluster: "c".into(),
+                broker_name: "b".into(),
+                id,
+                addr: format!("b{id}:1"),
+            });
+            node.is_registered = true;
+            node.broker.state = Health::Reported(problems);
+            node.replication.get_or_insert_default().trouble = (id == 1).then(|| error.to_owned());
+            node
+        });
+        let set = BrokerSet {
+            cluster: "c".into(),
+            name: "b".into(),
+            nodes: nodes.into(),
+            has_closed_routes: false,
+        };
+        let state = ClusterState {
+            layout: Layout::SeparateRoles,
+            topology: Default::default(),
+            sets: vec![set],
+            name_servers: Vec::new(),
+            filter_servers: Vec::new(),
+            proxies: Vec::new(),
+        };
+        let findings = server_findings(&state);
+        let [found] = &findings[..] else {
+            panic!("{findings:#?}")
+        };
+        assert!(found.reason.contains("elect b1:1 --force"), "{found:?}");
+        assert!(
+            found.remedy.starts_with("waiting does not help"),
+            "{found:?}"
+        );
+    }
 }

@@ -2,7 +2,7 @@
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
-use super::{Finding, KIND_UNHEALTHY, Severity, finding};
+use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
 
 /// Returns a finding for each problem of the server named `subject`. If its health could not be read without an admin
@@ -11,7 +11,7 @@ pub(super) fn findings_from_health(subject: &str, health: &Health) -> Vec<Findin
     if *health == Health::NeedsAccount {
         return vec![finding(
             Severity::Error,
-            "not examined",
+            KIND_NOT_EXAMINED,
             subject,
             NEEDS_ACCOUNT,
             "use an admin account",
@@ -66,7 +66,7 @@ fn remedy(kind: ProblemKind) -> &'static str {
         }
         ProblemKind::Retention => "check this machine's clock and disk",
         ProblemKind::Sends => {
-            "bring back the disk space or the members that it lacks, or change the setting with `mqadmin broker alter`"
+            "bring back the disk space or the members that it lacks, or change the setting that is named above"
         }
         ProblemKind::Store => "check this machine's disk, and read this server's log",
         ProblemKind::Tls => "correct the certificate or the TLS setting that is named above",

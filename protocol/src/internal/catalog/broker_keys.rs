@@ -116,5 +116,7 @@ body! {
         /// Keys that were changed at run time, but will lose that change when the broker restarts. Each value names the
         /// source that wins at startup, such as the command line.
         overridden_at_start: BTreeMap<String, String> = "overriddenAtStart";
+        /// For the keys whose values come from the catalog, the values that the broker would use without it.
+        own_values: BTreeMap<String, String> = "ownValues";
     }
 }

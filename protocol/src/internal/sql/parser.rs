@@ -300,6 +300,29 @@ impl Tree {
         names
     }
 
+    /// The text constants against which a path or a property is ordered without a cast.
+    pub(super) fn ordered_texts(&self) -> Vec<String> {
+        let mut texts = Vec::new();
+        let mut note = |operand: &Expression, bound: &Expression| {
+            if let (true, Expression::Constant(Constant::Text(text))) =
+                (operand.is_reference(), bound)
+            {
+                texts.push(text.to_string());
+            }
+        };
+        self.root.visit(&mut |part| match part {
+            Expression::Compare(_, left, right) => {
+                note(left, right);
+                note(right, left);
+            }
+            Expression::AnyBetween {
+                operand, bounds, ..
+            } => bounds.iter().for_each(|bound| note(operand, bound)),
+            _ => {}
+        });
+        texts
+    }
+
     /// Whether the expression has `property IS NULL`, and so expects messages without the property.
     pub(super) fn is_optional(&self, property: &str) -> bool {
         let test = Expression::IsNull(Box::new(Expression::Property(property.to_owned())));

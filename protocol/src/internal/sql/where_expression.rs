@@ -5,6 +5,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 
 use super::body::{UnreadableBody, read_document};
 use super::counter::MismatchCounter;
+use super::decimal::Decimal;
 use super::error::SelectorError;
 use super::evaluate_where::Evaluation;
 use super::find::PropertyNames;
@@ -67,6 +68,23 @@ impl WhereExpression {
     /// Whether the expression refers to the JSON body, as `$.total` does.
     pub fn reads_bodies(&self) -> bool {
         !self.tree.paths.nodes.is_empty()
+    }
+
+    /// Warns if the expression orders numbers as texts, and if it orders times as texts.
+    pub fn text_order_warnings(&self) -> Vec<String> {
+        let mut texts = self.tree.ordered_texts();
+        let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
+        let number = numbers.first().map(|number| {
+            format!("'{number}' in quotes is ordered as a text, so that '9' is greater than '100': leave out the quotes, and write CAST(… AS NUMBER) if the field is a text")
+        });
+        let is_time = |text: &&String| {
+            text.starts_with(|first: char| first.is_ascii_digit())
+                && text.contains(['-', ':', '/', '.'])
+        };
+        let time = texts.iter().find(is_time).map(|time| {
+            format!("'{time}' is ordered as a text, which is right only if all times have one format, year first, and one time zone; CAST(… AS TEXT) says that they do")
+        });
+        Vec::from_iter(number.into_iter().chain(time))
     }
 
     /// Whether the expression is true for the message. The body is parsed only if the evaluation needs it, and is

@@ -11,7 +11,6 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
 use minimq_protocol::internal::on_error::OnError;
-use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::name::{
     FILTERSRV_CONSUMER_GROUP, RETRY_PREFIX, TOOLS_CONSUMER_GROUP, is_system_group,
 };
@@ -27,6 +26,7 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::queries::body_text::to_hex;
 use crate::queries::settings::Settings;
+use crate::queries::where_filter::WhereFilter;
 use crate::queries::where_trial::Trial;
 
 const MAX_NAME_LEN: usize = 64;
@@ -122,7 +122,7 @@ pub(super) async fn plan(
             if !existing().any(|before| before.expression() == Some(expression)) {
                 planner.plan.ok_or_add_error(
                     &[&path[..], &["where"]].concat(),
-                    WhereExpression::parse(expression),
+                    WhereFilter::parse(expression),
                 );
                 warn_of_mismatches(cx, expression, group, topic).await;
             }

@@ -16,12 +16,14 @@ import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** A consumer of the 4.9.8 client or of the SDK that accepts every message, and keeps its body. */
+/** A consumer of the 4.9.8 client or of the SDK that keeps the body of each message, and then handles it as `handler` says. */
 final class Member {
     final List<String> got = new CopyOnWriteArrayList<>();
     private final AutoCloseable consumer;
+    private final String handler;
 
     Member(JSONObject r) throws Exception {
+        handler = String.valueOf(r.getString("handler"));
         var topics = r.getJSONArray("topics").toJavaList(String.class);
         consumer = switch (r.getString("kind")) {
             case "push" -> push(r, topics);
@@ -41,7 +43,10 @@ final class Member {
         for (var topic : topics) push.subscribe(topic, "*");
         push.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
             note(messages);
-            return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+            if (handle(new String(messages.get(0).getBody(), UTF_8))) return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+            // Straight to the dead letters, instead of after hours of retries.
+            context.setDelayLevelWhenNextConsume(-1);
+            return ConsumeConcurrentlyStatus.RECONSUME_LATER;
         });
         push.start();
         return push::shutdown;
@@ -66,9 +71,21 @@ final class Member {
             .setClientConfiguration(ClientConfiguration.newBuilder().setEndpoints(r.getString("endpoint")).build())
             .setConsumerGroup(r.getString("group")).setSubscriptionExpressions(subscriptions)
             .setMessageListener(message -> {
-                got.add(UTF_8.decode(message.getBody()).toString());
-                return ConsumeResult.SUCCESS;
+                var body = UTF_8.decode(message.getBody()).toString();
+                got.add(body);
+                return handle(body) ? ConsumeResult.SUCCESS : ConsumeResult.FAILURE;
             }).build();
+    }
+
+    /** Returns whether the handler has succeeded. */
+    private boolean handle(String body) {
+        try {
+            if (handler.equals("slow")) Thread.sleep(3000);
+            if (handler.equals("hung") && body.equals("bad")) Thread.sleep(Long.MAX_VALUE);
+        } catch (InterruptedException stopping) {
+            return false;
+        }
+        return !(handler.equals("failing") && body.equals("bad"));
     }
 
     private static void configure(ClientConfig client, JSONObject r) {

@@ -1,0 +1,60 @@
+//! Keeps what is derived from a group's position true when the group *jumps*: it is moved, or it starts.
+
+use crate::base::Refusal;
+use crate::log::journal::{StoreLog, Writer};
+use crate::state::{QueueJump, QueueOffsets, jump_changes};
+
+use super::{GroupQueue, Positions};
+
+impl Positions {
+    /// Calls `write_targets`, which moves a group to `targets`. Then records what the group has skipped, and lets its rates
+    /// begin anew.
+    pub(crate) fn jump<'w>(
+        &self,
+        writer: &mut Writer<'w, StoreLog>,
+        (group, topic): (&str, &str),
+        targets: &QueueOffsets,
+        write_targets: impl FnOnce(&mut Writer<'w, StoreLog>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let jumps = Vec::from_iter(targets.iter().flat_map(|(&queue_id, &target)| {
+            self.jumps_to(GroupQueue::new(group, topic, queue_id), target)
+        }));
+        write_targets(writer)?;
+        self.lag_history.restart(group, topic, self.clock.now_ms());
+        writer.write(jump_changes((group, topic), &jumps))
+    }
+
+    /// Records that a group which receives will start a queue at `start`.
+    pub(crate) fn record_receiving_start(
+        &self,
+        queue: GroupQueue<'_>,
+        start: i64,
+    ) -> Result<(), Refusal> {
+        let targets = [(queue.queue_id, start)].into();
+        let writer = &mut self.log.writer()?;
+        self.jump(writer, (queue.group, queue.topic), &targets, |_| Ok(()))
+    }
+
+    /// The jumps that change which messages of a queue count as skipped.
+    fn jumps_to(&self, queue: GroupQueue<'_>, target: i64) -> Vec<QueueJump> {
+        let GroupQueue {
+            group,
+            topic,
+            queue_id,
+        } = queue;
+        let jump = |from, to| QueueJump { queue_id, from, to };
+        let unfinished = self.unacknowledged_below(queue, target).unwrap_or_else(|| {
+            let position = self.known_position(group, topic, queue_id);
+            let position = position.unwrap_or_else(|| self.first_offset(topic, queue_id));
+            Vec::from_iter(Some(position..target))
+        });
+        let skipped = unfinished.into_iter().filter(|range| !range.is_empty());
+        let skipped_to = self.log.tables().skips.end((group, topic), queue_id);
+        let back = (skipped_to > target).then(|| jump(skipped_to, target));
+        Vec::from_iter(
+            skipped
+                .map(|range| jump(range.start, range.end))
+                .chain(back),
+        )
+    }
+}

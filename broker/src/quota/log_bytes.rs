@@ -1,0 +1,57 @@
+//! The quota on a topic's bytes in the commit log. Its meter does not refill with time. Instead, its balance is set from
+//! the topic's queues each second, and sends are charged in between. So it needs no stored state.
+
+use std::time::Duration;
+
+use minimq_store::internal::QueueUsage;
+use tokio::time::Instant;
+
+use super::meter::Meter;
+use super::{Owner, QuotaKind, Quotas};
+
+/// How often a topic's size is estimated while it gets sends, and how long a refused producer is told to wait.
+pub(super) const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most queues of a topic whose files are sampled.
+const MAX_SAMPLED_QUEUES: usize = 64;
+
+/// Purged and expired messages count, because they still take their space.
+fn bytes_in_log(usage: QueueUsage) -> i64 {
+    usage.bytes + usage.purged_bytes
+}
+
+impl Quotas {
+    /// Estimates the topic's size without reading the disk, if the last estimate is old.
+    pub(super) fn measure_if_due(&self, topic: &str, meter: &Meter) {
+        if meter.starts_measuring(Instant::now()) {
+            let queues = self.store.queues().of_topic(topic);
+            let usages = queues.iter().map(|queue| QueueUsage::from_memory(queue));
+            meter.set_stored(usages.map(bytes_in_log).sum());
+        }
+    }
+
+    /// Corrects those estimates, which are wrong if the sizes of a topic's messages have changed. Reads the disk.
+    pub(crate) fn sample_log_sizes(&self) {
+        let meters = self
+            .meters
+            .read()
+            .get(&(Owner::Topic, QuotaKind::LogBytes))
+            .cloned();
+        for (topic, meter) in meters.unwrap_or_default() {
+            let queues = self.store.queues().of_topic(&topic);
+            let step = queues.len().div_ceil(MAX_SAMPLED_QUEUES).max(1);
+            let (mut estimated, mut sampled) = (0, 0);
+            for queue in queues.iter().step_by(step) {
+                let estimate = QueueUsage::from_memory(queue);
+                let mut sample = estimate;
+                if estimate.is_exact || sample.refine(queue).is_ok() {
+                    estimated += bytes_in_log(estimate);
+                    sampled += bytes_in_log(sample);
+                }
+            }
+            meter.set_correction(match estimated {
+                0 => 1.0,
+                _ => sampled as f64 / estimated as f64,
+            });
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Lists the clients that are connected to any broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::internal::clients::ConnectedClient;
+
+use crate::connection::context::Context;
+use crate::failure::Failure;
+
+/// RocketMQ's Java client is always in this producer group too.
+const INNER_PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+
+/// One client, with its groups at all brokers.
+#[derive(Default)]
+pub(crate) struct ClientSummary {
+    pub(crate) id: String,
+    pub(crate) user: Option<String>,
+    pub(crate) host: String,
+    pub(crate) language: String,
+    pub(crate) version: String,
+    pub(crate) producer_groups: BTreeSet<String>,
+    pub(crate) consumer_groups: BTreeSet<String>,
+}
+
+impl ClientSummary {
+    fn add(&mut self, client: ConnectedClient) {
+        let groups = client.producer_groups.into_iter();
+        self.producer_groups
+            .extend(groups.filter(|group| group != INNER_PRODUCER_GROUP));
+        self.consumer_groups.extend(client.consumer_groups);
+        self.language = client.language;
+        self.version = client.version;
+    }
+}
+
+/// A list of groups for a table cell.
+pub(crate) fn group_list(groups: &BTreeSet<String>) -> String {
+    match Vec::from_iter(groups.iter().map(String::as_str)).join(",") {
+        text if text.is_empty() => "-".to_owned(),
+        text => text,
+    }
+}
+
+/// The clients, sorted by user, host and id, and an error message for each broker that did not answer.
+pub(crate) async fn connected(
+    cx: &Context,
+    brokers: &[String],
+) -> Result<(Vec<ClientSummary>, Vec<String>), Failure> {
+    let ask = |addr| minimq_client::internal::clients(&cx.admin, addr);
+    let (answers, failures) = cx.fan_out(brokers, ask).await?;
+    let mut clients: BTreeMap<_, ClientSummary> = BTreeMap::new();
+    for client in answers.into_iter().flat_map(|(_, list)| list.clients) {
+        // A client reaches each broker from another port.
+        let host = client.addr.rsplit_once(':').map_or("", |(host, _)| host);
+        let key = (
+            client.account.clone(),
+            host.to_owned(),
+            client.client_id.clone(),
+        );
+        let new = |(user, host, id): &(Option<String>, String, String)| ClientSummary {
+            id: id.clone(),
+            user: user.clone(),
+            host: host.clone(),
+            ..ClientSummary::default()
+        };
+        clients.entry(key).or_insert_with_key(new).add(client);
+    }
+    Ok((clients.into_values().collect(), failures))
+}

@@ -1,0 +1,67 @@
+//! Finds a topic that is about to fill a disk, and so to stop the sends of all others.
+
+use minimq_protocol::internal::attributes::LOG_BYTES;
+use minimq_protocol::internal::usage::UsageQuery;
+
+use super::{Finding, Master, Severity, finding};
+use crate::connection::context::Context;
+use crate::output::text;
+use crate::queries::cluster::Node;
+use crate::queries::disk::Forecast;
+
+/// A growing topic is reported once it takes one part in this many of the space that the log can have.
+const WARNING_PARTS: u64 = 4;
+/// The suggested quota is one part in this many, unless the topic already has more.
+const QUOTA_PARTS: u64 = 2;
+
+pub(super) async fn examine(
+    cx: &Context,
+    nodes: &[&Node],
+    masters: &[Master<'_>],
+    findings: &mut Vec<Finding>,
+) {
+    for master in masters {
+        let node = nodes.iter().find(|node| node.addr() == master.address.addr);
+        if let Some(forecast) = node.and_then(|node| Forecast::of(node.broker.stats.as_ref().ok()?))
+        {
+            findings.extend(filling_topics(cx, master, forecast).await);
+        }
+    }
+}
+
+async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -> Vec<Finding> {
+    let capacity = forecast.log_bytes.saturating_add(forecast.room_bytes);
+    let threshold = capacity / WARNING_PARTS;
+    // A disk that is full has a finding of its own.
+    if forecast.log_bytes < threshold
+        || forecast.room_bytes == 0
+        || forecast.time_until_full().is_none()
+    {
+        return Vec::new();
+    }
+    let report = minimq_client::internal::topic_usage(
+        &cx.admin,
+        &master.address.addr,
+        &UsageQuery::default(),
+    )
+    .await;
+    let filling = report.unwrap_or_default().topics.into_iter().filter_map(|(topic, usage)| {
+        let bytes = (usage.bytes + usage.purged_bytes).unsigned_abs();
+        let quota = LOG_BYTES.number_in(&master.topics.get(&topic)?.extras.attributes);
+        let is_limited = quota.is_some_and(|quota| quota.unsigned_abs() < capacity);
+        (bytes >= threshold && usage.rate > 0.0 && !is_limited).then(|| {
+            finding(
+                Severity::Warning,
+                "topic fills the disk",
+                format!("topic {topic} at {}: ~{} of {}", master.address.broker_name, text::size(bytes), text::size(capacity)),
+                format!("it still grows, and all topics share the disk. {}", forecast.summary_text().trim_end_matches('.')),
+                format!(
+                    "let only this topic's sends be refused: `mqadmin quota set topic {} log.bytes={}`",
+                    text::quoted(&topic),
+                    bytes.max(capacity / QUOTA_PARTS)
+                ),
+            )
+        })
+    });
+    filling.collect()
+}

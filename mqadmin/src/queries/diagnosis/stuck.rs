@@ -1,0 +1,373 @@
+//! Finds messages that a consumer's handler does not finish, by watching its members for a while.
+//!
+//! A member's queues share its threads, so a queue that stands still may only be waiting for its turn. A message is
+//! therefore named only on two kinds of evidence. It has been in a handler all the time. And the fault lies with this
+//! message: it is the only such one, or the member's handlers return for others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use minimq_client::Delivery;
+use minimq_protocol::Command;
+use minimq_protocol::body::{
+    ConsumeProgress, ConsumerRunningInfo, MessageModel, MessageQueue, ProcessQueueInfo,
+    ReceivedQueue,
+};
+use minimq_protocol::code::request;
+
+use super::{Blocker, Finding, Severity, Thresholds, finding};
+use crate::connection::context::Context;
+use crate::output::text;
+use crate::queries::one_queue::{describe_message, first_unfinished, message_at};
+use crate::queries::progress::GroupProgress;
+
+/// How often a consumer is asked within the time of `--stuck`.
+const LOOKS: u32 = 10;
+/// A watch goes on for up to this many further looks, for a message that was first seen in a handler during one of them.
+const EXTRA_LOOKS: u32 = LOOKS / 2;
+/// A message is slow rather than stuck, unless it has taken this many times as long as its handler usually does.
+const USUAL_TIMES: f64 = 2.0;
+
+/// What the members have reported, by client id.
+pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
+/// The queues from which each group receives single messages.
+pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
+
+/// `reports` are those of the groups that pull. A paused group's members hold their messages on purpose.
+pub(super) async fn examine(
+    cx: &Context,
+    groups: &[GroupProgress],
+    reports: &[(&GroupProgress, MemberReports)],
+    received: &ReceivedByGroup<'_>,
+    limits: Thresholds,
+) -> Vec<Finding> {
+    let members = reports
+        .iter()
+        .filter(|(group, _)| !group.is_paused)
+        .flat_map(|(group, members)| {
+            members
+                .iter()
+                .map(move |(id, report)| watch_member(cx, group, id, report, limits.stuck_after()))
+        });
+    let receivers = groups
+        .iter()
+        .filter(|group| !group.is_paused)
+        .filter_map(|group| {
+            Some(watch_receivers(
+                cx,
+                group,
+                received.get(group.group.as_str())?,
+                limits,
+            ))
+        });
+    let (members, receivers) = tokio::join!(join_all(members), join_all(receivers));
+    members.into_iter().chain(receivers).flatten().collect()
+}
+
+pub(super) fn queue_name(queue: &MessageQueue) -> String {
+    format!("{}-{}-{}", queue.topic, queue.broker_name, queue.queue_id)
+}
+
+/// The queues of which a member holds unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
+/// consumer's handler (`transaction_msg_count`).
+fn queues_with_messages(
+    info: &ConsumerRunningInfo,
+) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
+    let holds = |queue: &ProcessQueueInfo| {
+        !queue.dropped && (queue.cached_msg_count > 0 || queue.transaction_msg_count > 0)
+    };
+    info.mq_table.iter().filter(move |(_, queue)| holds(queue))
+}
+
+fn property<'r>(report: &'r ConsumerRunningInfo, key: &str) -> &'r str {
+    report.properties.get(key).map_or("", String::as_str)
+}
+
+fn is_ordered(report: &ConsumerRunningInfo) -> bool {
+    property(report, ConsumerRunningInfo::CONSUME_ORDERLY) == "true"
+}
+
+/// Our client counts the messages in its handlers among the cached ones. Java's ordered consumer counts them apart.
+fn held_count(queue: &ProcessQueueInfo) -> i64 {
+    queue
+        .cached_msg_count
+        .max(queue.transaction_msg_count)
+        .into()
+}
+
+/// Whether the member has a thread for each message that it holds.
+fn has_idle_threads(report: &ConsumerRunningInfo) -> bool {
+    let needed = queues_with_messages(report).map(|(_, queue)| {
+        if is_ordered(report) {
+            1
+        } else {
+            held_count(queue)
+        }
+    });
+    let threads = property(report, ConsumerRunningInfo::THREADPOOL_CORE_SIZE).parse();
+    threads.is_ok_and(|threads| needed.sum::<i64>() <= threads)
+}
+
+/// A queue whose first unfinished message has been the same at each look.
+struct StillQueue {
+    state: ProcessQueueInfo,
+    /// The first look that showed that message to be in a handler.
+    in_handler_since: Option<u32>,
+}
+
+/// What the looks at one member have shown.
+struct Watch {
+    still: BTreeMap<MessageQueue, StillQueue>,
+    /// Whether any of its handlers has returned.
+    is_active: bool,
+    last_report: ConsumerRunningInfo,
+}
+
+impl Watch {
+    fn begin(report: &ConsumerRunningInfo) -> Self {
+        let still = queues_with_messages(report).map(|(queue, state)| {
+            (
+                queue.clone(),
+                StillQueue {
+                    state: *state,
+                    in_handler_since: None,
+                },
+            )
+        });
+        let mut watch = Self {
+            still: still.collect(),
+            is_active: false,
+            last_report: report.clone(),
+        };
+        watch.add(0, report.clone());
+        watch
+    }
+
+    fn add(&mut self, look: u32, report: ConsumerRunningInfo) {
+        let has_returned = |before: &ProcessQueueInfo, now: &ProcessQueueInfo| {
+            before.last_consume_timestamp != now.last_consume_timestamp
+        };
+        self.is_active |= report.mq_table.iter().any(|(queue, now)| {
+            (self.last_report.mq_table.get(queue)).is_some_and(|before| has_returned(before, now))
+        });
+        let held = BTreeMap::from_iter(queues_with_messages(&report));
+        let has_idle_threads = has_idle_threads(&report);
+        self.still.retain(|queue, still| {
+            let Some(&now) = held
+                .get(queue)
+                .filter(|now| first_unfinished(now) == first_unfinished(&still.state))
+            else {
+                return false;
+            };
+            // Handlers get a queue's messages in their order. So if one has returned, the first message has had its turn.
+            if has_idle_threads || now.transaction_msg_count > 0 || has_returned(&still.state, now)
+            {
+                still.in_handler_since.get_or_insert(look);
+            }
+            still.state = *now;
+            true
+        });
+        self.last_report = report;
+    }
+
+    /// The number of looks after which the watch has a result.
+    fn looks_needed(&self) -> u32 {
+        let since = self
+            .still
+            .values()
+            .filter_map(|still| still.in_handler_since);
+        LOOKS + since.filter(|look| *look <= EXTRA_LOOKS).max().unwrap_or(0)
+    }
+
+    /// Whether the member has finished messages that lie behind a still one. `pulled_to` must be older than the last look.
+    fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
+        // A filter leaves the same gaps.
+        let gets_all = |topic: &str| {
+            let mut subscriptions = self.last_report.subscription_set.iter();
+            subscriptions
+                .any(|one| one.topic == topic && one.sub_string == "*" && !one.class_filter_mode)
+        };
+        self.still.iter().any(|(queue, StillQueue { state, .. })| {
+            let pulled_to = pulled_to.get(queue).unwrap_or(&0);
+            !is_ordered(&self.last_report)
+                && gets_all(&queue.topic)
+                && pulled_to - first_unfinished(state) > held_count(state)
+        })
+    }
+
+    /// The messages that have been in a handler for `time`, with their queues.
+    fn hanging(&self, time: Duration) -> Vec<(&MessageQueue, i64)> {
+        let hanging = self.still.iter().filter(|(queue, still)| {
+            let status = self.last_report.status_table.get(&queue.topic);
+            let usual_ms = status.map_or(0.0, |status| status.consume_rt);
+            still
+                .in_handler_since
+                .is_some_and(|look| look <= EXTRA_LOOKS)
+                && usual_ms * USUAL_TIMES < time.as_millis() as f64
+        });
+        Vec::from_iter(hanging.map(|(queue, still)| (queue, first_unfinished(&still.state))))
+    }
+}
+
+/// Where the group's next pulls begin, as far as the masters tell.
+async fn pull_offsets(cx: &Context, group: &GroupProgress) -> BTreeMap<MessageQueue, i64> {
+    let mut offsets = BTreeMap::new();
+    for master in group.connections.keys() {
+        let request =
+            Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", &group.group);
+        let answer = cx.admin.raw(master, request).await.ok();
+        let progress = answer.and_then(|answer| ConsumeProgress::from_json(&answer.body).ok());
+        let queues = progress.unwrap_or_default().offset_table.into_iter();
+        offsets.extend(queues.map(|(queue, progress)| (queue, progress.pull_offset)));
+    }
+    offsets
+}
+
+/// Watches a member that pulls, until each of its queues has moved on or the time is over.
+async fn watch_member(
+    cx: &Context,
+    group: &GroupProgress,
+    id: &str,
+    first_report: &ConsumerRunningInfo,
+    time: Duration,
+) -> Vec<Finding> {
+    let name = &group.group;
+    let (mut watch, mut pulled_to, mut look) = (Watch::begin(first_report), BTreeMap::new(), 0);
+    while !watch.still.is_empty() && look < watch.looks_needed() {
+        look += 1;
+        if look == LOOKS && !group.lag.has_deployed_filter {
+            pulled_to = pull_offsets(cx, group).await;
+        }
+        tokio::time::sleep(time / LOOKS).await;
+        // A member that has left is not stuck.
+        let Ok(report) = cx.admin.running_info(name, id, false).await else {
+            return Vec::new();
+        };
+        watch.add(look, report);
+    }
+    let hanging = watch.hanging(time);
+    let is_message_at_fault = watch.is_active
+        || watch.still.len() == 1 && has_idle_threads(&watch.last_report)
+        || watch.has_overtaken(&pulled_to);
+    // The remedy, `group skip`, cannot move a broadcasting member.
+    if is_message_at_fault && !hanging.is_empty() && group.model == Some(MessageModel::Clustering) {
+        return cx
+            .map_concurrently(&hanging, |(queue, offset)| {
+                blocked_queue_finding(cx, name, queue, *offset)
+            })
+            .await;
+    }
+    if watch.still.is_empty() || watch.is_active && hanging.is_empty() {
+        return Vec::new();
+    }
+    let queues = watch
+        .still
+        .iter()
+        .map(|(queue, still)| format!("{} of {}", held_count(&still.state), queue_name(queue)));
+    let without_progress = finding(
+        Severity::Warning,
+        "member without progress",
+        format!(
+            "{id} in group {name} holds messages: {}",
+            Vec::from_iter(queues).join(", ")
+        ),
+        format!(
+            "it has not got past the first of them within {} s, and those behind them wait",
+            time.as_secs()
+        ),
+        format!(
+            "see what its handler waits for: `mqadmin consumerStatus -g {} -i {} -s` shows the threads of Java clients",
+            text::quoted(name),
+            text::quoted(id)
+        ),
+    );
+    vec![without_progress.with_group(name)]
+}
+
+/// Watches a group that receives. The broker cannot see handlers, and a job may take long by design. So a message must
+/// also be late, and at some look the only one of its queue that is not acknowledged.
+async fn watch_receivers(
+    cx: &Context,
+    group: &GroupProgress,
+    queues: &[ReceivedQueue],
+    limits: Thresholds,
+) -> Vec<Finding> {
+    let late_since_ms = text::now_ms() - limits.late_after().as_millis() as i64;
+    let is_late = |queue: &&ReceivedQueue| {
+        queue.in_flight > 0 && (1..=late_since_ms).contains(&queue.oldest_timestamp)
+    };
+    // Each has the smallest number in flight that was seen.
+    let mut still = Vec::from_iter(queues.iter().filter(is_late).cloned());
+    for _ in 0..LOOKS {
+        if still.is_empty() {
+            break;
+        }
+        tokio::time::sleep(limits.stuck_after() / LOOKS).await;
+        let mut current = Vec::new();
+        for master in group.connections.keys() {
+            current.extend(
+                cx.admin
+                    .received_queues_at(master, &group.group)
+                    .await
+                    .unwrap_or_default(),
+            );
+        }
+        still.retain_mut(|before| {
+            let mut same = current.iter().filter(|now| {
+                now.queue == before.queue && now.oldest_offset == before.oldest_offset
+            });
+            let Some(now) = same.next() else { return false };
+            before.cursor = now.cursor;
+            before.in_flight = before.in_flight.min(now.in_flight);
+            true
+        });
+    }
+    let is_only_one = still.len() == 1;
+    still.retain(|queue| {
+        queue.in_flight == 1 && (is_only_one || queue.cursor - queue.oldest_offset > 1)
+    });
+    cx.map_concurrently(&still, |queue| {
+        blocked_queue_finding(cx, &group.group, &queue.queue, queue.oldest_offset)
+    })
+    .await
+}
+
+/// Names the message that blocks a queue, and the command that takes the group past it.
+async fn blocked_queue_finding(
+    cx: &Context,
+    group: &str,
+    queue: &MessageQueue,
+    offset: i64,
+) -> Finding {
+    // Ignore read errors: the remedy needs only the offset.
+    let message = message_at(cx, queue, offset).await.ok().flatten();
+    let message = message.as_ref();
+    let [quoted_group, topic, broker] = [group, &queue.topic, &queue.broker_name].map(text::quoted);
+    let command = format!(
+        "mqadmin group skip {quoted_group} -t {topic} -b {broker} --queue {} --offset {offset} --dead-letter",
+        queue.queue_id
+    );
+    let keys = message.into_iter().flat_map(Delivery::keys);
+    let blocker = Blocker {
+        queue: queue.clone(),
+        offset,
+        id: message.map(Delivery::id),
+        keys: keys.map(str::to_owned).collect(),
+    };
+    let blocked_finding = finding(
+        Severity::Warning,
+        "blocked queue",
+        format!(
+            "group {group}: {} blocks {}",
+            describe_message(message, offset),
+            queue_name(queue)
+        ),
+        "its handler fails again and again, or does not return",
+        format!("mend the handler, or move the message to the dead letters: `{command}`"),
+    );
+    Finding {
+        blocker: Some(blocker),
+        ..blocked_finding.with_group(group)
+    }
+}
