@@ -94,7 +94,7 @@ mod role {
     fn shared_keys(broker: &BrokerConfig) -> Vec<(&'static str, String)> {
         let mut shared = Vec::new();
         broker.show(&mut |key, value| {
-            let is_shared = ["grpc", "tls."]
+            let is_shared = ["grpc", "http", "tls."]
                 .iter()
                 .any(|prefix| key.name.starts_with(prefix))
                 || ["namesrvAddr", "bindAddress", "gatewayEnable"].contains(&key.name);

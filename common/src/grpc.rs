@@ -23,6 +23,10 @@ crate::config! {
         port: u16 = 8081, "grpcServerPort";
         /// Whether the proxy's port also takes the classic protocol, including the requests of `mqadmin`.
         gateway_enable: bool = true, "gatewayEnable";
+        /// Whether the proxy's port also takes sends and receives over HTTP.
+        http_enable: bool = true, "httpEnable";
+        /// Whether HTTP clients on other machines may send their passwords without TLS, as behind a balancer that ends TLS.
+        http_plain_passwords: bool = false, "httpAllowPasswordsWithoutTls";
         /// Addresses or CIDR blocks of balancers, separated by commas. Their connections to the proxy must begin with a header of
         /// the PROXY protocol, which names the client.
         balancers: Networks = Networks::default(), "grpcProxyProtocolFrom";

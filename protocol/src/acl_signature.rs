@@ -128,11 +128,19 @@ impl SigningKey {
     pub fn verify_date(&self, date: &str, signature: &str) -> bool {
         let is_date_char = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);
         let mut decoded = [0; SIGNATURE_LEN];
-        let mac = self.request_mac.clone().chain_update(date);
+        let mac = self.date_mac(date);
         (1..=40).contains(&date.len())
             && date.bytes().all(is_date_char)
             && crate::hex::decode_into(signature, &mut decoded).is_some()
             && mac.verify_slice(&decoded).is_ok()
+    }
+
+    pub(crate) fn sign_date(&self, date: &str) -> String {
+        crate::hex::encode(&self.date_mac(date).finalize().into_bytes())
+    }
+
+    fn date_mac(&self, date: &str) -> Hmac<Sha1> {
+        self.request_mac.clone().chain_update(date)
     }
 
     fn mac(&self, fields: &SortedFields<'_>, excluded: Option<&str>, body: &[u8]) -> Hmac<Sha1> {

@@ -41,9 +41,11 @@ pub enum RefusalKind {
     /// The topic has deduplication (`dedup.window`), and the broker is still reading its recent messages in order to
     /// recognize duplicates. Try the same broker again.
     ReadingLog,
+    /// The account or the signature of a proxy's client is wrong, as opposed to a missing right.
+    Unauthenticated,
 }
 
-const NAMES: [(RefusalKind, &str); 12] = [
+const NAMES: [(RefusalKind, &str); 13] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -56,6 +58,7 @@ const NAMES: [(RefusalKind, &str); 12] = [
     (RefusalKind::BodyTooLarge, "bodyTooLarge"),
     (RefusalKind::Quota, "quota"),
     (RefusalKind::ReadingLog, "readingLog"),
+    (RefusalKind::Unauthenticated, "unauthenticated"),
 ];
 
 impl RefusalKind {

@@ -1,4 +1,4 @@
-//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs, and translates their calls into requests to brokers
+//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs and plain HTTP, and translates calls into requests to brokers
 //! in *remoting*, RocketMQ's original TCP protocol.
 //!
 //! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
@@ -13,8 +13,9 @@
 //! | `upstream` | the brokers of each topic, and the connections to them |
 //! | `sessions` | the state of each producer and consumer |
 //! | `calls` | the handlers, which send requests to brokers on a client's behalf |
+//! | `http` | the JSON routes below `/v1/`, which use the same handlers |
 //! | `gateway` | relays the classic remoting protocol, accepted on the same port |
-//! | `transport` | the port: PROXY protocol, TLS, HTTP/2, gRPC and its health service |
+//! | `transport` | the port: PROXY protocol, TLS, HTTP/1.1, HTTP/2, gRPC and its health service |
 //! | `server` | start and stop, metrics, and reports to the name servers |
 //! | `json_file`, `command_line` | the program `mqproxy` |
 #![forbid(unsafe_code)]
@@ -24,6 +25,7 @@ mod calls;
 mod command_line;
 mod config;
 mod gateway;
+mod http;
 #[doc(hidden)]
 pub mod internal;
 mod json_file;

@@ -11,6 +11,10 @@ use std::time::Duration;
 pub struct Timings {
     /// The default and maximum timeout of a call.
     pub max_call_timeout: Duration,
+    /// The time in which an HTTP request is tried at the brokers, apart from a receive's wait. It outlasts a failover.
+    pub http_timeout: Duration,
+    /// While an HTTP client makes requests, the proxy renews its registration at the brokers this often.
+    pub http_heartbeat: Duration,
     /// A call ends this long before the client gives up, so that the client learns the reason.
     pub deadline_margin: Duration,
     /// The pause before a request to a broker is repeated.
@@ -100,6 +104,8 @@ impl Timings {
         let seconds = |seconds| Duration::from_secs(seconds).mul_f64(factor);
         Self {
             max_call_timeout: seconds(60),
+            http_timeout: seconds(10),
+            http_heartbeat: seconds(10),
             deadline_margin: millis(100),
             retry_backoff: millis(50),
             request_read_timeout: seconds(30),

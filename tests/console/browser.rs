@@ -575,3 +575,45 @@ async fn the_line_of_a_plot_is_drawn_where_its_scale_says() {
     }
     browser.close().await;
 }
+
+#[cfg(feature = "proxy")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium and ChromeDriver"]
+async fn a_web_page_can_neither_send_nor_receive_over_http() {
+    let builder = crate::cluster_builder().filter_servers(0);
+    let cluster = builder.start().await.unwrap();
+    let proxy = cluster.proxy().unwrap();
+    let send = ask(proxy, "POST /v1/topics/T/messages", &[], "secret").await;
+    assert_eq!(send.status, 200, "{send:?}");
+    // A page under the name `localhost` is foreign to `127.0.0.1`. One under the proxy's own address is what DNS
+    // rebinding achieves. Any document of that host can run the script.
+    let attack = format!(
+        "const topic = 'http://{proxy}/v1/topics/T', receive = topic + '/groups/G/receive?invisible=1h';
+        const read = (url, options) => fetch(url, options).then(answer => answer.text(), () => 'blocked');
+        const frame = Object.assign(document.createElement('iframe'), {{ name: 'frame' }});
+        const form = Object.assign(document.createElement('form'),
+            {{ method: 'post', action: topic + '/messages', target: 'frame', innerHTML: '<input name=evil>' }});
+        document.body.append(frame, form);
+        const submitted = new Promise(done => frame.onload = () => done('submitted'));
+        form.submit();
+        return Promise.all([submitted, read(receive), ...['cors', 'no-cors'].flatMap(mode => [
+            read(topic + '/messages', {{ method: 'POST', body: 'evil', mode, referrerPolicy: 'no-referrer' }}),
+            read(receive, {{ method: 'POST', mode }}),
+        ])]);"
+    );
+    for (host, refusals_read) in [
+        (proxy.replace("127.0.0.1", "localhost"), 0),
+        (proxy.to_owned(), 4),
+    ] {
+        let browser = Browser::open(&host).await;
+        browser.go("/v1/openapi.json").await;
+        let read = browser.script(&attack).await.to_string();
+        assert!(!read.contains("secret"), "{read}");
+        assert_eq!(read.matches("Origin").count(), refusals_read, "{read}");
+        browser.call("DELETE", "", &Value::Null).await;
+    }
+    let left = ask(proxy, "POST /v1/topics/T/groups/G/receive?max=32", &[], "").await;
+    let left: Value = serde_json::from_str(&left.body).unwrap();
+    assert_eq!(left["messages"].as_array().unwrap().len(), 1, "{left}");
+    assert_eq!(left["messages"][0]["body"], "secret");
+}

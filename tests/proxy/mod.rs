@@ -9,6 +9,7 @@ mod deadlines;
 mod dedup;
 mod failures;
 pub(crate) mod gateway;
+mod http;
 mod inner;
 mod layers;
 mod limits;

@@ -2,7 +2,8 @@
 
 use std::str::FromStr;
 
-use jiff::{Span, SpanRelativeTo, Timestamp, Zoned, civil};
+use jiff::{Span, Timestamp, Zoned, civil};
+pub(crate) use minimq_protocol::internal::parse_duration as duration;
 
 use crate::output::time_zone::zone;
 
@@ -97,15 +98,6 @@ fn on_named_day(text: &str, now: &Zoned) -> Option<Timestamp> {
         .ok()?;
     let local = day.to_datetime(time.trim().parse().ok()?);
     Some(local.to_zoned(now.time_zone().clone()).ok()?.timestamp())
-}
-
-/// A length of time given as an option. A day has 24 hours.
-pub(crate) fn duration(text: &str) -> Result<std::time::Duration, String> {
-    let span = text.trim().parse::<Span>().ok();
-    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    signed
-        .and_then(|signed| signed.try_into().ok())
-        .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
 /// Parses a [`duration`] into hours. `None` unless it is a positive, whole number of hours.

@@ -24,6 +24,21 @@ pub mod sql;
 pub mod usage;
 pub mod verdicts;
 
+/// Signs `date` as a gRPC SDK does.
+pub fn sign_date(secret: &str, date: &str) -> String {
+    crate::acl_signature::SigningKey::new(secret).sign_date(date)
+}
+
+/// Parses a length of time such as `90s` or `1h30m`. A day has 24 hours.
+pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
+    let span = text.trim().parse::<jiff::Span>().ok();
+    let days = jiff::SpanRelativeTo::days_are_24_hours();
+    let signed = span.and_then(|span| span.to_duration(days).ok());
+    signed
+        .and_then(|signed| signed.try_into().ok())
+        .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
+}
+
 /// Marks a `DESCRIBE_FOR_SDK` request that a proxy sends only to test whether the broker is alive. Any answer, even an
 /// error, counts as alive.
 pub const PROBE_FIELD: &str = "probe";

@@ -38,7 +38,7 @@ pub(crate) struct Call {
     pub(crate) session: Arc<Session>,
     pub(crate) responses: Arc<Responses>,
     pub(crate) deadline: Instant,
-    /// The client's slot on its connection. `None` in background requests, which must not keep the slot alive.
+    /// The client's slot on its connection. `None` for HTTP, and in background requests, which must not keep the slot alive.
     pub(crate) slot: Option<Arc<ClientSlot>>,
     /// The value of `x-mq-namespace`.
     pub(crate) namespace: String,
@@ -79,6 +79,24 @@ impl Call {
             date_and_signature: credential
                 .map(|(_, signature)| (headers.date_time.text().to_owned(), signature.to_owned())),
         })
+    }
+
+    /// The call of an HTTP request. It has no slot, because its session does not depend on a connection.
+    pub(crate) fn for_http(
+        connection: &ConnectionContext,
+        session: Arc<Session>,
+        date_and_signature: Option<(String, String)>,
+    ) -> Self {
+        Self {
+            context: connection.context.clone(),
+            session,
+            deadline: Instant::now() + connection.context.timings.http_timeout,
+            responses: connection.responses.clone(),
+            slot: None,
+            namespace: String::new(),
+            peer: connection.peer_text.clone(),
+            date_and_signature,
+        }
     }
 
     /// The same caller with another deadline.

@@ -23,7 +23,7 @@ pub(crate) struct Context {
     pub(crate) routes: Arc<Routes>,
     /// Creates the clients with which the proxy reaches brokers.
     pub(super) connector: Arc<Connector>,
-    pub(super) body_limit: BodyLimit,
+    pub(crate) body_limit: BodyLimit,
     pub(crate) sessions: Arc<Sessions>,
     /// Why clients were recently refused at their startup, kept so that the Java SDK can report the real reason.
     pub(super) refused_starts: RefusedStarts,

@@ -15,9 +15,9 @@ use crate::wire::responses::Frames;
 use crate::wire::status::{Refusal, Result, code, code_of};
 
 /// The bytes that a `SendMessage` request may have in addition to the maximum body size.
-const SEND_OVERHEAD: usize = 1 << 20;
+pub(crate) const SEND_OVERHEAD: usize = 1 << 20;
 /// The size limit of every other request.
-const MAX_REQUEST_BYTES: usize = 256 << 10;
+pub(crate) const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// The calls that the proxy serves.
 pub const METHODS: [&str; 13] = [

@@ -1,4 +1,4 @@
-//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs.
+//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs. The HTTP routes share those that send, receive and settle.
 //!
 //! Handlers:
 //!
@@ -17,7 +17,7 @@
 //! * `presence`: keeps brokers informed about a client whose calls are spread over several proxies
 //! * `rights`: detects that a client has lost an access right
 
-mod call;
+pub(crate) mod call;
 pub(crate) mod context;
 mod discovery;
 pub(crate) mod dispatch;
@@ -25,8 +25,8 @@ pub(crate) mod link;
 mod membership;
 mod names;
 mod presence;
-mod receive;
+pub(crate) mod receive;
 mod rights;
-mod send;
-mod settle;
+pub(crate) mod send;
+pub(crate) mod settle;
 mod telemetry;

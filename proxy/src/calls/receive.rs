@@ -12,6 +12,8 @@
 //! 1. `encode` builds the response, moving the messages from `records` to `encoded`.
 //! 2. Once HTTP/2 has taken the response's last part, `mark_delivered` clears `encoded` and tells the broker.
 //! 3. When the batch is dropped, the messages still in either list are *released*: made visible again at once.
+//!
+//! For an HTTP request, `deliver` takes the place of the first two steps.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -42,11 +44,13 @@ use crate::wire::memory::RequestCharge;
 use crate::wire::message::{self, HostTextCache};
 use crate::wire::responses::{Frames, append};
 use crate::wire::status::{Refusal, Result, code, ok};
-use crate::wire::{MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time};
+use crate::wire::{
+    Message, MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time,
+};
 
 /// The invisible time for push consumers, whose messages the broker renews automatically.
 const AUTO_RENEW_INVISIBLE_MS: i64 = 30_000;
-const MIN_INVISIBLE_MS: i64 = 1_000;
+pub(crate) const MIN_INVISIBLE_MS: i64 = 1_000;
 /// Messages are passed to HTTP/2 in parts of about this size.
 const PART_BYTES: usize = 64 << 10;
 /// Roughly how much longer a gRPC message is than its stored record.
@@ -78,13 +82,47 @@ struct ReceiveRequest {
     _charge: RequestCharge,
 }
 
-/// Validates the call, records the subscription, waits for messages, and returns them as a response stream. `charge` is
-/// the request's share of the proxy's memory limit.
+/// The choices of a receive that gRPC has no fields for.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ReceiveOptions {
+    /// A new group starts with the first message, instead of at the end of the queues.
+    pub(crate) from_beginning: bool,
+    /// Keeps the order of each message group, even if the consumer group is not configured so.
+    pub(crate) is_ordered: bool,
+}
+
+/// Handles `ReceiveMessage`: returns the messages as a response stream. `charge` is the request's share of the proxy's
+/// memory limit.
 pub(crate) async fn receive(
     call: Call,
-    mut request: ReceiveMessageRequest,
+    request: ReceiveMessageRequest,
     charge: RequestCharge,
 ) -> Result<Frames> {
+    let batch = next_batch(call, request, ReceiveOptions::default(), charge).await?;
+    let mut batch = batch.ok_or_else(no_message)?;
+    let mut parts = batch.encode().into_iter();
+    if batch.encoded.is_empty() {
+        return Err(no_message());
+    }
+    // The stream owns the batch, which counts as delivered only when the last part has been taken.
+    let frames = std::iter::from_fn(move || {
+        let part = parts.next();
+        if part.is_none() {
+            batch.mark_delivered();
+        }
+        part.map(Ok)
+    });
+    Ok(Frames::Stream(stream::iter(frames).boxed()))
+}
+
+/// Validates the call, records the subscription, and waits for messages. `None` if none has arrived in time, or the
+/// proxy is stopping.
+pub(crate) async fn next_batch(
+    call: Call,
+    mut request: ReceiveMessageRequest,
+    options: ReceiveOptions,
+    charge: RequestCharge,
+) -> Result<Option<ReceivedBatch>> {
     // Keep only the topic and the broker, so that the queue's other fields take no memory during the long poll.
     let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
     let broker = broker.unwrap_or_default().name;
@@ -105,7 +143,7 @@ pub(crate) async fn receive(
                     .min(call.time_left() / 2),
         );
     let wait_deadline = Instant::now() + wait;
-    let receive = Arc::new(validate_request(call, &request, topic, charge)?);
+    let receive = Arc::new(validate_request(call, &request, topic, options, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
     // `ensure_subscribed` returns whether the subscription is new or changed.
@@ -122,27 +160,12 @@ pub(crate) async fn receive(
         .stopping
         .run_until_cancelled(wait_for_messages(&receive, &broker, wait_deadline))
         .await;
-    // `None` if the proxy is stopping or no message has arrived.
-    match batch.transpose()?.flatten() {
-        Some(mut batch) => {
-            // Fails if clients have too many unread response bytes. Dropping the batch then releases its messages.
-            call.responses.check_room()?;
-            let mut parts = batch.encode().into_iter();
-            if batch.encoded.is_empty() {
-                return Err(no_message());
-            }
-            // The stream owns the batch, which counts as delivered only when the last part has been taken.
-            let frames = std::iter::from_fn(move || {
-                let part = parts.next();
-                if part.is_none() {
-                    batch.mark_delivered();
-                }
-                part.map(Ok)
-            });
-            Ok(Frames::Stream(stream::iter(frames).boxed()))
-        }
-        None => Err(no_message()),
+    let batch = batch.transpose()?.flatten();
+    if batch.is_some() {
+        // Fails if clients have too many unread response bytes. Dropping the batch then releases its messages.
+        call.responses.check_room()?;
     }
+    Ok(batch)
 }
 
 fn no_message() -> Refusal {
@@ -153,6 +176,7 @@ fn validate_request(
     call: Call,
     request: &ReceiveMessageRequest,
     resource: Option<Resource>,
+    options: ReceiveOptions,
     charge: RequestCharge,
 ) -> Result<ReceiveRequest> {
     let topic = call.topic(&resource)?.into_owned();
@@ -195,7 +219,8 @@ fn validate_request(
         queue_id: -1,
         max_msg_nums: request.batch_size.min(MOST_RECEIVED),
         invisible_time: invisible_ms,
-        init_mode: 1,
+        init_mode: (!options.from_beginning).into(),
+        order: options.is_ordered,
         exp_type: Some(kind),
         exp: Some(expression),
         attempt_id: request.attempt_id.as_deref(),
@@ -443,7 +468,7 @@ fn position_of(record: &MessageView) -> QueuePosition {
 }
 
 /// The messages of one pop answer. Dropping the batch before the client has read them all releases them at the broker.
-struct ReceivedBatch {
+pub(crate) struct ReceivedBatch {
     receive: Arc<ReceiveRequest>,
     broker: String,
     address: Arc<str>,
@@ -488,6 +513,28 @@ impl ReceivedBatch {
     fn mark_delivered(&mut self) {
         self.encoded.clear();
         self.send_oneway(self.receipt(self.first).delivery_confirmation());
+    }
+
+    pub(crate) fn broker(&self) -> &str {
+        &self.broker
+    }
+
+    /// Takes the messages for an HTTP response, and tells the broker that they are delivered. Releases those that do
+    /// not fit.
+    pub(crate) fn deliver(&mut self) -> Vec<Message> {
+        let mut host_text = HostTextCache::default();
+        let mut messages = Vec::new();
+        let mut len = 0;
+        for record in std::mem::take(&mut self.records) {
+            if len >= MAX_RESPONSE_BYTES {
+                self.release(position_of(&record));
+            } else if let Some(response) = self.convert_or_dead_letter(&record, &mut host_text) {
+                len += response.encoded_len();
+                messages.extend(response.message);
+            }
+        }
+        self.mark_delivered();
+        messages
     }
 
     /// Encodes the response in chunks. A body may decompress to many times its size, so messages that do not fit are

@@ -26,30 +26,66 @@ use crate::wire::resource;
 use crate::wire::status::{Refusal, Result, Retry, code, ok, success};
 use crate::wire::transaction_id::TransactionId;
 use crate::wire::{
-    COMMIT, EndTransactionRequest, Outcome, ROLLBACK, RecallMessageRequest, RecallMessageResponse,
-    SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult, message_type,
+    COMMIT, EndTransactionRequest, Message, Outcome, ROLLBACK, RecallMessageRequest,
+    RecallMessageResponse, SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult,
+    message_type,
 };
 
-const MAX_BATCH_MESSAGES: usize = 4096;
+pub(crate) const MAX_BATCH_MESSAGES: usize = 4096;
 /// The protobuf field number of `SendMessageRequest::messages`.
 const MESSAGES_FIELD: u32 = 1;
 /// Approximate size of one message's result in the response, excluding its id.
 const RESULT_BYTES: usize = 32;
 
-/// Handles `SendMessage`: validates the messages, checks their type against the topic, sends them to a broker, and
-/// builds a result for each. `charge` is the request's share of the proxy's memory limit.
+/// Where one message of a send is stored.
+pub(crate) struct Stored {
+    /// For a duplicate, the id of its original.
+    pub(crate) id: String,
+    pub(crate) queue_id: i32,
+    pub(crate) offset: i64,
+    pub(crate) is_duplicate: bool,
+}
+
+/// The result of a send.
+pub(crate) struct Sent {
+    pub(crate) broker: String,
+    pub(crate) messages: Vec<Stored>,
+    /// Empty unless the message is transactional.
+    transaction_id: String,
+    /// Empty unless the message is timed.
+    recall_handle: String,
+}
+
+/// Handles `SendMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
     charge: &mut RequestCharge,
 ) -> Result<SendMessageResponse> {
+    let validated = validate_with_current_limit(call, || decode_messages(request.clone()), charge)
+        .await
+        .map_err(|refusal| with_sdk_compatible_code(call, refusal))?;
+    let sent = store(call, validated).await?;
+    let entries = sent.messages.into_iter().map(|stored| SendResult {
+        status: ok(),
+        message_id: stored.id,
+        transaction_id: sent.transaction_id.clone(),
+        offset: stored.offset,
+        recall_handle: sent.recall_handle.clone(),
+    });
+    Ok(SendMessageResponse {
+        status: ok(),
+        entries: entries.collect(),
+    })
+}
+
+/// Checks the messages' type against the topic, and sends them to a broker.
+pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     let ValidatedSend {
         topic,
         requested_name,
         messages,
-    } = validate_with_current_limit(call, request, charge)
-        .await
-        .map_err(|refusal| with_sdk_compatible_code(call, refusal))?;
+    } = send;
     // Check for response memory before sending, because the call must not fail once the messages are stored.
     let result_sizes = messages
         .iter()
@@ -90,9 +126,17 @@ pub(crate) async fn send(
         ));
     }
     let is_transactional = first.message_type == message_type::TRANSACTION;
-    let (broker, answer) = send_with_retries(call, &topic, rules, &messages).await?;
-    let unreadable = || {
-        Refusal::new(
+    let mut may_be_stored = false;
+    let sending = send_with_retries(call, &topic, rules, &messages, &mut may_be_stored);
+    let (broker, answer) = sending.await.map_err(|mut refusal| {
+        if may_be_stored {
+            refusal.retry = Retry::OutcomeUnknown;
+        }
+        refusal
+    })?;
+    let unreadable = || Refusal {
+        retry: Retry::OutcomeUnknown,
+        ..Refusal::new(
             code::INTERNAL_SERVER_ERROR,
             "the broker has stored the message, but its answer is unreadable",
         )
@@ -119,12 +163,11 @@ pub(crate) async fn send(
     let entries = messages
         .into_iter()
         .zip(stored.queue_offset..)
-        .map(|(message, offset)| SendResult {
-            status: ok(),
-            message_id: message.id,
-            transaction_id: transaction_id.clone(),
+        .map(|(message, offset)| Stored {
+            id: message.id,
+            queue_id: stored.queue_id,
             offset,
-            recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+            is_duplicate: false,
         });
     let mut entries: Vec<_> = entries.collect();
     // With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and
@@ -134,12 +177,18 @@ pub(crate) async fn send(
         .split(',')
         .map_while(Placement::parse);
     for (entry, placement) in entries.iter_mut().zip(placements) {
-        entry.offset = placement.queue_offset;
-        entry.message_id = placement.id_for(&entry.message_id).to_owned();
+        *entry = Stored {
+            id: placement.id_for(&entry.id).to_owned(),
+            queue_id: placement.queue_id,
+            offset: placement.queue_offset,
+            is_duplicate: placement.first_key.is_some(),
+        };
     }
-    Ok(SendMessageResponse {
-        status: ok(),
-        entries,
+    Ok(Sent {
+        broker,
+        messages: entries,
+        transaction_id,
+        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
     })
 }
 
@@ -152,7 +201,7 @@ fn with_sdk_compatible_code(call: &Call, mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-struct ValidatedSend {
+pub(crate) struct ValidatedSend {
     topic: String,
     /// The topic's name as written in the request; `topic` is its name at the brokers.
     requested_name: String,
@@ -160,40 +209,51 @@ struct ValidatedSend {
     messages: Vec<ValidatedMessage>,
 }
 
-/// Validates with the cached body size limit. If a body is too large, fetches the brokers' current limit, and validates
-/// again if it has grown.
-async fn validate_with_current_limit(
+impl ValidatedSend {
+    pub(crate) fn has_dedup_id(&self) -> bool {
+        dedup_id_of(&self.messages).is_some()
+    }
+}
+
+fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
+    messages
+        .iter()
+        .find_map(|message| message.properties.properties().get(DEDUP_ID))
+}
+
+/// Validates the messages that `decode` returns, with the cached body size limit. If a body is too large, fetches the
+/// brokers' current limit, and decodes and validates again if it has grown.
+pub(crate) async fn validate_with_current_limit<M>(
     call: &Call,
-    request: Bytes,
+    decode: impl Fn() -> Result<M>,
     charge: &mut RequestCharge,
-) -> Result<ValidatedSend> {
+) -> Result<ValidatedSend>
+where
+    M: ExactSizeIterator<Item = Result<Message>>,
+{
     let limit = &call.context.body_limit;
     let cached_limit = limit.get();
-    let checked = validate(call, request.clone(), cached_limit, charge);
+    let checked = validate(call, decode()?, cached_limit, charge);
     if checked
         .as_ref()
         .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
     {
         Box::pin(call.refresh_body_limit()).await;
         if limit.get() > cached_limit {
-            return validate(call, request, limit.get(), charge);
+            return validate(call, decode()?, limit.get(), charge);
         }
     }
     checked
 }
 
-fn validate(
-    call: &Call,
-    request: Bytes,
-    max_body_bytes: usize,
-    charge: &mut RequestCharge,
-) -> Result<ValidatedSend> {
-    let wrong_count = || {
-        Refusal::new(
-            code::MESSAGE_CORRUPTED,
-            format!("a send has 1 to {MAX_BATCH_MESSAGES} messages"),
-        )
-    };
+fn wrong_count() -> Refusal {
+    Refusal::new(
+        code::MESSAGE_CORRUPTED,
+        format!("a send has 1 to {MAX_BATCH_MESSAGES} messages"),
+    )
+}
+
+fn decode_messages(request: Bytes) -> Result<impl ExactSizeIterator<Item = Result<Message>>> {
     // Count the messages before decoding, which takes far more memory than the encoded request.
     if fields(&request)
         .filter(|(number, _)| *number == MESSAGES_FIELD)
@@ -203,15 +263,24 @@ fn validate(
         return Err(wrong_count());
     }
     let request: SendMessageRequest = decode(request)?;
-    if request.messages.is_empty() {
+    Ok(request.messages.into_iter().map(message::decode))
+}
+
+fn validate(
+    call: &Call,
+    decoded: impl ExactSizeIterator<Item = Result<Message>>,
+    max_body_bytes: usize,
+    charge: &mut RequestCharge,
+) -> Result<ValidatedSend> {
+    if decoded.len() == 0 {
         return Err(wrong_count());
     }
     let mut topic = String::new();
     let mut requested_name = String::new();
-    let mut messages = Vec::<ValidatedMessage>::with_capacity(request.messages.len());
+    let mut messages = Vec::<ValidatedMessage>::with_capacity(decoded.len());
     let mut bytes = 0;
-    for encoded in request.messages {
-        let message = message::decode(encoded)?;
+    for message in decoded {
+        let message = message?;
         let message_topic = call.topic(&message.topic)?;
         if messages.is_empty() {
             topic = message_topic.into_owned();
@@ -263,12 +332,14 @@ fn validate(
 ///    broker is tried at once.
 ///
 /// After `Retry::OutcomeUnknown` the messages may have been stored. They are still sent again, except for a
-/// transactional message to a topic without deduplication.
+/// transactional message to a topic without deduplication. `may_be_stored` is set after any such attempt, whatever
+/// the later ones say.
 async fn send_with_retries(
     call: &Call,
     topic: &str,
     rules: SendRules,
     messages: &[ValidatedMessage],
+    may_be_stored: &mut bool,
 ) -> Result<(String, Command)> {
     let first = &messages[0];
     let mut route = call.route(topic).await?;
@@ -304,6 +375,7 @@ async fn send_with_retries(
                 let answer =
                     call.call_broker(broker.master()?, send_request(topic, queue_id, messages)?);
                 let result = answer.await;
+                *may_be_stored |= result.as_ref().is_err_and(Refusal::may_have_stored);
                 Ok((broker.name.clone(), result))
             };
         let refusal = match attempt.await {
@@ -380,10 +452,7 @@ fn queue_for_dedup<'r>(
     messages: &[ValidatedMessage],
     pinned_broker: Option<&str>,
 ) -> Option<(&'r Broker, i32)> {
-    let dedup_id = messages
-        .iter()
-        .find_map(|message| message.properties.properties().get(DEDUP_ID));
-    let id = dedup_id.unwrap_or(&messages.first()?.id);
+    let id = dedup_id_of(messages).unwrap_or(&messages.first()?.id);
     let writable = route
         .brokers
         .iter()

@@ -13,7 +13,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, Language};
 
 use crate::calls::call::Call;
-use crate::sessions::ack_batches::Ack;
+use crate::sessions::ack_batches::{Ack, AckBatches};
 use crate::wire::memory::RequestCharge;
 use crate::wire::status::{Refusal, Result, code, code_of, ok, success};
 use crate::wire::{
@@ -25,14 +25,26 @@ use crate::wire::{
 /// The suffix that marks the receipt handles of push consumers. The broker automatically extends (renews) the invisible
 /// time of their messages.
 pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
+/// The last error of a message that its consumer has made a dead letter.
+const GIVEN_UP: &str = "the consumer has given up on it";
 const MAX_ACK_ENTRIES: usize = 1024;
 /// Roughly the memory that one acknowledgement takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
 /// The delay before a failed message is redelivered.
+#[derive(Clone, Copy)]
 pub(crate) enum Backoff {
     GroupPolicy,
     Millis(i64),
+}
+
+/// What an HTTP consumer does with a message that it has received.
+#[derive(Clone, Copy)]
+pub(crate) enum Settlement {
+    Acknowledge,
+    Extend { invisible_ms: i64 },
+    Retry(Backoff),
+    Reject,
 }
 
 /// One delivery of a message to a group. Its methods build the broker requests that settle the delivery.
@@ -129,9 +141,8 @@ impl<'a> Receipt<'a> {
     }
 
     /// Acknowledges the message. First tries to batch it with the client's concurrent acknowledgements, which are
-    /// collected in `call.slot`, the client's state on this connection. If that does not succeed, sends a request for
-    /// this message alone.
-    async fn acknowledge(&self, call: &Call) -> Result<()> {
+    /// collected in `batches`. If that does not succeed, sends a request for this message alone.
+    async fn acknowledge(&self, call: &Call, batches: Option<&AckBatches>) -> Result<()> {
         let ack = Ack {
             group: &self.group,
             topic: &self.topic,
@@ -146,8 +157,8 @@ impl<'a> Receipt<'a> {
                 .await
                 .ok()
         };
-        if let Some(slot) = &call.slot
-            && slot.ack_batches.acknowledge(ack, send_batch).await
+        if let Some(batches) = batches
+            && batches.acknowledge(ack, send_batch).await
         {
             return Ok(());
         }
@@ -188,6 +199,43 @@ fn status_of(call: &Call, handle: &str, result: Result<()>) -> Option<Status> {
     }
 }
 
+fn charge_receipts(count: usize, charge: &mut RequestCharge) -> Result<()> {
+    if !(1..=MAX_ACK_ENTRIES).contains(&count) {
+        return Err(Refusal::new(
+            code::BAD_REQUEST,
+            format!("one call acknowledges 1 to {MAX_ACK_ENTRIES} messages"),
+        ));
+    }
+    charge.add(count * ACKNOWLEDGEMENT_BYTES)
+}
+
+/// Settles the messages of an HTTP request, and returns a result for each. Settles none if a handle is malformed.
+pub(crate) async fn settle_all(
+    call: &Call,
+    group: &Option<Resource>,
+    topic: &Option<Resource>,
+    handles: &[String],
+    settlement: Settlement,
+    charge: &mut RequestCharge,
+) -> Result<Vec<Result<()>>> {
+    charge_receipts(handles.len(), charge)?;
+    let receipts = handles
+        .iter()
+        .map(|handle| Receipt::new(call, group, topic, handle));
+    let receipts = receipts.collect::<Result<Vec<_>>>()?;
+    let batches = &AckBatches::default();
+    let results = receipts.iter().map(|receipt| async move {
+        let request = match settlement {
+            Settlement::Acknowledge => return receipt.acknowledge(call, Some(batches)).await,
+            Settlement::Extend { invisible_ms } => receipt.extend_request(invisible_ms),
+            Settlement::Retry(backoff) => receipt.nack_request(backoff),
+            Settlement::Reject => receipt.dead_letter_request(GIVEN_UP),
+        };
+        Box::pin(receipt.send_to_broker(call, request)).await
+    });
+    Ok(join_all(results).await)
+}
+
 /// Handles `AckMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn acknowledge(
     call: &Call,
@@ -199,18 +247,13 @@ pub(crate) async fn acknowledge(
         topic,
         entries,
     } = request;
-    if !(1..=MAX_ACK_ENTRIES).contains(&entries.len()) {
-        return Err(Refusal::new(
-            code::BAD_REQUEST,
-            format!("one call acknowledges 1 to {MAX_ACK_ENTRIES} messages"),
-        ));
-    }
-    charge.add(entries.len() * ACKNOWLEDGEMENT_BYTES)?;
+    charge_receipts(entries.len(), charge)?;
+    let batches = call.slot.as_ref().map(|slot| &slot.ack_batches);
     let group = &group;
     let topic = &topic;
     let entries = join_all(entries.into_iter().map(|entry| async move {
         let result = match Receipt::new(call, group, topic, &entry.receipt_handle) {
-            Ok(receipt) => receipt.acknowledge(call).await,
+            Ok(receipt) => receipt.acknowledge(call, batches).await,
             Err(refusal) => Err(refusal),
         };
         AckResult {
@@ -298,7 +341,7 @@ pub(crate) async fn forward_to_dead_letters(
             &request.topic,
             &request.receipt_handle,
         )?;
-        let command = receipt.dead_letter_request("the consumer has given up on it");
+        let command = receipt.dead_letter_request(GIVEN_UP);
         receipt.send_to_broker(call, command).await
     };
     match forwarded.await {

@@ -93,8 +93,10 @@ impl Monitored for ProxyState {
             series.one(name, help, count.load(Ordering::Relaxed))?;
         }
         let counts = self.counts.snapshot();
-        let mut family =
-            series.family("minimq_proxy_calls", "Calls of SDKs, by method and result")?;
+        let mut family = series.family(
+            "minimq_proxy_calls",
+            "Calls of SDKs and HTTP requests, by method and result",
+        )?;
         counts.into_iter().try_for_each(|((method, code), count)| {
             family.add(
                 [

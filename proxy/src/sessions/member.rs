@@ -9,6 +9,7 @@ use minimq_protocol::Language;
 use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo, SubscriptionData};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
@@ -56,6 +57,8 @@ pub(crate) struct Activity {
     pub(crate) stream: Option<TelemetrySender>,
     /// Counts the client's termination notices. Waiting receive calls end when this changes.
     pub(crate) terminations: u64,
+    /// When the proxy last renewed the registration of this client, if it is an HTTP client.
+    pub(crate) renewed: Option<Instant>,
 }
 
 impl Activity {
@@ -99,11 +102,16 @@ pub(crate) struct Member {
 pub(crate) const DEFAULT_GRPC_MESSAGE_LIMIT: usize = 4 << 20;
 
 impl Member {
-    pub(super) fn new(identity: &Identity, headers: &Headers) -> Self {
+    pub(super) fn of_sdk(identity: &Identity, headers: &Headers) -> Self {
+        let version = headers.client_version.text().chars().take(32).collect();
+        Self::new(identity, language_of(headers.language.text()), version)
+    }
+
+    pub(crate) fn new(identity: &Identity, language: Language, version: String) -> Self {
         Self {
             identity: identity.clone(),
-            language: language_of(headers.language.text()),
-            version: headers.client_version.text().chars().take(32).collect(),
+            language,
+            version,
             started_ms: Clock::system().now_ms(),
             has_warned_of_namespace: AtomicBool::new(false),
             subscription_bytes: ByteCount::default(),

@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use crate::sessions::check_back;
 use crate::sessions::member::{Identity, Member};
 use crate::upstream::connector::Connector;
-use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) struct Session {
@@ -73,7 +72,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the session of a closed connection, unless the client has terminated or the proxy is stopping.
+    /// Keeps the session of a closed connection or of an HTTP request, unless the client has terminated or the proxy is stopping.
     pub(crate) fn linger(&self, session: Arc<Session>) {
         let identity = session.member.identity.clone();
         let has_terminated = session.member.activity.lock().has_terminated();
@@ -114,7 +113,7 @@ impl Sessions {
     pub(crate) fn open(
         self: &Arc<Self>,
         identity: &Identity,
-        headers: &Headers,
+        new_member: impl FnOnce() -> Member,
     ) -> Result<Arc<Session>> {
         let limit = self.limit;
         self.make_room_for(identity, limit);
@@ -128,7 +127,7 @@ impl Sessions {
             );
             return Err(Refusal::new(code::TOO_MANY_REQUESTS, reason));
         }
-        let member = Arc::new(Member::new(identity, headers));
+        let member = Arc::new(new_member());
         let brokers = self.connector.client(Arc::new(BrokerRequests {
             member: member.clone(),
             sessions: Arc::downgrade(self),

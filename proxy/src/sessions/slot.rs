@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::sessions::ack_batches::AckBatches;
-use crate::sessions::member::Identity;
+use crate::sessions::member::{Identity, Member};
 use crate::sessions::session::{Session, Sessions};
 use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result};
@@ -174,7 +174,9 @@ impl ClientSlots {
             });
         }
         let binding = ClientBinding {
-            session: self.sessions.open(&identity, headers)?,
+            session: self
+                .sessions
+                .open(&identity, || Member::of_sdk(&identity, headers))?,
             slot: ClientSlot::new(self, identity.clone()),
         };
         let entry = SlotEntry {

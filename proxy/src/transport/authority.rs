@@ -12,8 +12,9 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use minimq_remoting::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::transport::peeked::Peeked;
 
 // RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
 const PREFACE_LEN: usize = 24;
@@ -33,16 +34,13 @@ const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
 /// A connection whose requests all have a valid `:authority`.
 pub(crate) struct AuthorityRewriter {
-    stream: Stream,
-    /// The first byte, which protocol detection has consumed and which is replayed.
-    first_byte: Option<u8>,
+    stream: Peeked,
     frames: FrameScanner,
 }
 
 impl AuthorityRewriter {
-    pub(crate) fn new(stream: Stream, first_byte: u8) -> Self {
+    pub(crate) fn new(stream: Peeked) -> Self {
         Self {
-            first_byte: Some(first_byte),
             stream,
             frames: FrameScanner::new(),
         }
@@ -280,10 +278,7 @@ impl AsyncRead for AuthorityRewriter {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let already_filled = buffer.filled().len();
-        match self.first_byte.take_if(|_| buffer.remaining() > 0) {
-            Some(byte) => buffer.put_slice(&[byte]),
-            None => ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?,
-        }
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.frames
             .rewrite(&mut buffer.filled_mut()[already_filled..]);
         Poll::Ready(Ok(()))

@@ -1,15 +1,17 @@
-//! One gRPC connection to the proxy: counts and limits its calls in flight, and decides when to close it as idle or to
-//! evict it.
+//! One gRPC or HTTP connection to the proxy: counts and limits its calls in flight, and decides when to close it.
 
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use minimq_common::internal::Charge;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::calls::link::ConnectionContext;
+use crate::http::caller::Peer;
 use crate::transport::port::ProxyState;
 use crate::wire::memory::CALL_BYTES;
 
@@ -17,6 +19,7 @@ pub(super) struct Connection {
     pub(super) proxy: Arc<ProxyState>,
     /// The state that the connection's calls share. Its `clients` track the clients that use this connection.
     pub(super) shared: Arc<ConnectionContext>,
+    pub(super) peer: Peer,
     /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
     permit: Option<OwnedSemaphorePermit>,
     total_calls: AtomicU64,
@@ -39,11 +42,16 @@ impl Drop for OpenCall {
 impl Connection {
     pub(super) fn new(
         proxy: Arc<ProxyState>,
-        peer: SocketAddr,
+        address: SocketAddr,
+        is_encrypted: bool,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            shared: ConnectionContext::new(proxy.context.clone(), peer),
+            shared: ConnectionContext::new(proxy.context.clone(), address),
+            peer: Peer {
+                address,
+                is_encrypted,
+            },
             proxy,
             permit,
             total_calls: AtomicU64::new(0),
@@ -51,13 +59,42 @@ impl Connection {
         })
     }
 
-    pub(super) fn has_had_calls(&self) -> bool {
-        self.total_calls.load(Ordering::Relaxed) > 0
+    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops.
+    pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
+        &self,
+        serving: F,
+        shut_down_gracefully: impl FnOnce(Pin<&mut F>),
+    ) {
+        let context = &self.proxy.context;
+        let mut serving = pin!(serving);
+        tokio::select! {
+            ended = &mut serving => {
+                if let Err(error) = ended && self.total_calls.load(Ordering::Relaxed) == 0 {
+                    self.proxy.log_connection_failure(self.peer.address, &error);
+                }
+                return;
+            }
+            () = self.until_idle() => {}
+            () = self.shared.responses.until_stalled(context.timings.response_read_timeout) => {
+                tracing::warn!(peer = %self.peer.address, "a client does not read its responses: its connection is closed");
+                return;
+            }
+            () = self.until_evictable() => return,
+            () = context.stopping.cancelled() => {}
+        }
+        // The connection is idle, or the proxy is stopping: give open calls time to finish.
+        shut_down_gracefully(serving.as_mut());
+        let grace_period = if context.stopping.is_cancelled() {
+            Duration::from_secs(context.config.grpc.shutdown_s)
+        } else {
+            context.timings.drain
+        };
+        let _ = timeout(grace_period, serving).await;
     }
 
     /// Returns when the connection has had no calls for `timings.idle`. If it is over the connection limit, returns
     /// after the short `timings.drain` instead.
-    pub(super) async fn until_idle(&self) {
+    async fn until_idle(&self) {
         if self.permit.is_none() {
             return sleep(self.proxy.context.timings.drain).await;
         }
@@ -75,7 +112,7 @@ impl Connection {
 
     /// Returns when the proxy is at its connection limit, and this connection has only clients that access control has
     /// refused.
-    pub(super) async fn until_evictable(&self) {
+    async fn until_evictable(&self) {
         loop {
             // Wait until access control refuses a client. Then poll: the connection is safe once any of its clients is
             // authorized, and until then is evicted if the proxy reaches its limit.

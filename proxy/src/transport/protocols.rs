@@ -1,6 +1,6 @@
-//! Performs the TLS handshake of a connection to the proxy, and detects its protocol by the first byte. The proxy
-//! serves gRPC over HTTP/2 itself. Clients of RocketMQ's remoting protocol go to its gateway, which relays them to the
-//! servers.
+//! Performs the TLS handshake of a connection to the proxy, and detects its protocol by the first bytes. The proxy
+//! serves HTTP/2 and HTTP/1.1 itself. Clients of RocketMQ's remoting protocol go to its gateway, which relays them to
+//! the servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,13 +15,33 @@ use tokio::time::timeout;
 
 use crate::gateway::relay;
 use crate::gateway::shared::ClientIdentity;
-use crate::transport::http2;
+use crate::transport::connection::Connection;
+use crate::transport::peeked::Peeked;
 use crate::transport::port::ProxyState;
+use crate::transport::{http1, http2};
 use crate::wire::memory::CONNECTION_BYTES;
 
-/// A remoting frame begins with its 4-byte big-endian length, which is below 2^24, so its first byte is 0. HTTP/2
-/// begins with `P`.
+/// A remoting frame begins with its 4-byte big-endian length, which is below 2^24, so its first byte is 0.
 const REMOTING_FIRST_BYTE: u8 = 0;
+
+enum Protocol {
+    Remoting,
+    Http1,
+    Http2,
+}
+
+impl Protocol {
+    fn of(first_bytes: &[u8]) -> Self {
+        match first_bytes {
+            [REMOTING_FIRST_BYTE] => Self::Remoting,
+            // HTTP/2 begins with `PRI`, and HTTP/1.1 with a method, such as `POST`.
+            b"PR" => Self::Http2,
+            [b'A'..=b'Z', ..] => Self::Http1,
+            // The HTTP/2 server reports what is none of the three.
+            _ => Self::Http2,
+        }
+    }
+}
 
 /// Serves a connection. `permit` is `None` if the connection exceeds `grpcMaxConnections`; its requests are then
 /// refused.
@@ -39,21 +59,23 @@ pub(super) async fn serve(
     let opening = timeout(context.timings.handshake, open(&proxy, socket));
     // The four layers of `Some(Ok(Ok(Some(..))))` mean: the proxy is not stopping, the handshake did not time out,
     // there was no I/O error, and the peer has sent data.
-    match context.stopping.run_until_cancelled(opening).await {
-        Some(Ok(Ok(Some((stream, REMOTING_FIRST_BYTE))))) => {
-            Box::pin(serve_remoting(&proxy, stream, peer, permit)).await
-        }
-        Some(Ok(Ok(Some((stream, first_byte))))) => {
-            http2::serve(&proxy, stream, first_byte, peer, permit).await
-        }
-        Some(Ok(Err(error))) => proxy.log_connection_failure(peer, &error),
-        _ => {}
+    let peeked = match context.stopping.run_until_cancelled(opening).await {
+        Some(Ok(Ok(Some(peeked)))) => peeked,
+        Some(Ok(Err(error))) => return proxy.log_connection_failure(peer, &error),
+        _ => return,
+    };
+    let is_encrypted = !matches!(peeked.stream, Stream::Plain(_));
+    let connection = |permit| Connection::new(proxy.clone(), peer, is_encrypted, permit);
+    match Protocol::of(&peeked.first_bytes) {
+        Protocol::Remoting => Box::pin(serve_remoting(&proxy, peeked.stream, peer, permit)).await,
+        Protocol::Http1 => Box::pin(http1::serve(&connection(permit), peeked)).await,
+        Protocol::Http2 => Box::pin(http2::serve(&connection(permit), peeked)).await,
     }
 }
 
-/// Does the handshake, and returns the stream and its first byte. `None` if the peer closes before sending data, as a
+/// Does the handshake, and reads the bytes that tell the protocol. `None` if the peer closes before sending them, as a
 /// load balancer's probe does.
-async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<(Stream, u8)>> {
+async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
     if socket.peek(&mut [0]).await.unwrap_or(0) == 0 {
         return Ok(None);
@@ -66,8 +88,17 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<(Strea
         }
         None => Stream::Plain(socket),
     };
-    let first_byte = stream.read_u8().await.ok();
-    Ok(first_byte.map(|byte| (stream, byte)))
+    let mut first_bytes = Vec::new();
+    while matches!(*first_bytes, [] | [b'P']) {
+        let Ok(byte) = stream.read_u8().await else {
+            return Ok(None);
+        };
+        first_bytes.push(byte);
+    }
+    Ok(Some(Peeked {
+        first_bytes,
+        stream,
+    }))
 }
 
 /// Hands a remoting client to the gateway. With a `refusal_reason`, the gateway answers with that error instead of
@@ -87,7 +118,7 @@ async fn serve_remoting(
     let refusal_reason = if config.grpc.gateway_enable {
         permit.is_none().then(|| proxy.connection_limit_message())
     } else {
-        let refusal_reason = "with gatewayEnable=false this port serves only the gRPC SDKs; other clients need that of a name server";
+        let refusal_reason = "with gatewayEnable=false this port serves only the gRPC SDKs and HTTP; other clients need that of a name server";
         proxy.log_connection_failure(peer, &refusal_reason);
         Some(refusal_reason.to_owned())
     };

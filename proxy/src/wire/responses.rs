@@ -98,7 +98,7 @@ impl Responses {
         Ok(self.unary(message))
     }
 
-    /// Wraps messages framed by [`append`], and charges their memory until the result is dropped.
+    /// Wraps the bytes of a response, and charges their memory until the result is dropped.
     pub(crate) fn charge_until_dropped(&self, bytes: Vec<u8>) -> Bytes {
         let cost = bytes.capacity() + size_of::<UnsentResponse>();
         Bytes::from_owner(UnsentResponse {

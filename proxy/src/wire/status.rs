@@ -77,6 +77,8 @@ pub(crate) struct Refusal {
     pub(crate) retry: Retry,
     /// The remoting result code, if a broker has sent this refusal.
     pub(crate) broker_code: Option<i32>,
+    /// The cause, if a broker has named one.
+    pub(crate) kind: Option<RefusalKind>,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Refusal>;
@@ -88,6 +90,7 @@ impl Refusal {
             message: message.into(),
             retry: Retry::No,
             broker_code: None,
+            kind: None,
         }
     }
 
@@ -101,6 +104,28 @@ impl Refusal {
 
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.retry, Retry::Soon | Retry::OutcomeUnknown)
+    }
+
+    /// Whether a send that has failed so may have stored its messages nevertheless.
+    pub(crate) fn may_have_stored(&self) -> bool {
+        match (self.broker_code, self.kind) {
+            _ if self.retry == Retry::OutcomeUnknown => true,
+            // The master has the messages, but its disk or its slaves have not confirmed them.
+            (
+                Some(
+                    response::FLUSH_DISK_TIMEOUT
+                    | response::FLUSH_SLAVE_TIMEOUT
+                    | response::SLAVE_NOT_AVAILABLE,
+                ),
+                _,
+            ) => true,
+            (_, Some(kind)) => kind == RefusalKind::StoreFailed,
+            // Brokers use both codes for unconfirmed messages too. Old accounts are refused with the first.
+            (Some(response::SYSTEM_ERROR | response::SYSTEM_BUSY), None) => {
+                self.code != code::UNAUTHORIZED
+            }
+            _ => false,
+        }
     }
 
     /// The error text, truncated for the client.
@@ -179,7 +204,8 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         (_, remark) => remark.to_owned(),
     };
     // A mini-MQ broker may also name the kind of its refusal, which is more precise than the result code.
-    let (code, retry) = match RefusalKind::of(&answer) {
+    let kind = RefusalKind::of(&answer);
+    let (code, retry) = match kind {
         Some(
             RefusalKind::NotMaster
             | RefusalKind::Stopping
@@ -198,6 +224,7 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         message,
         retry,
         broker_code: Some(answer.code),
+        kind,
     })
 }
 

@@ -179,9 +179,10 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
             .map_err(|error| {
                 TlsError::unusable("tls.server.keyPath and tls.server.certPath", error)
             })?;
-        config
-            .alpn_protocols
-            .extend(is_grpc.then(|| b"h2".to_vec()));
+        if is_grpc {
+            // The proxy's port also serves HTTP clients, many of which speak only HTTP/1.1.
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
         Ok(config)
     };
     let mut configs = Configs {

@@ -15,6 +15,7 @@ use minimq_protocol::header::{SDK_PEER, SdkCaller};
 use minimq_protocol::internal::PROBE_FIELD;
 use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::refusal::RefusalKind;
 
 use crate::base::Refusal;
 use crate::requests::context::unwrap_forwarded;
@@ -86,7 +87,9 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     // Authenticate. `SDK_PEER` marks a request that a proxy makes for a gRPC client.
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
-        let caller = control.identify_sdk(code, &sdk, source.peer)?;
+        let caller = control
+            .identify_sdk(code, &sdk, source.peer)
+            .map_err(|denied| Refusal::from(denied).with_kind(RefusalKind::Unauthenticated))?;
         // A gRPC client's signature does not cover the request's content, so it is accepted only for certain codes.
         if !Trait::ForSdks.applies_to(code) {
             let why = AclError::WrongSignature(caller.name().to_owned());

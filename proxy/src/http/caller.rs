@@ -1,0 +1,116 @@
+//! Who makes an HTTP request, and the session in which it runs.
+//!
+//! Many HTTP clients connect anew for each request. So all requests of one account, address and group share a session,
+//! and with it the connections to the brokers. A session proves nothing: each request to a broker carries the signature
+//! of the HTTP request that has caused it.
+
+use std::net::SocketAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use minimq_common::clock::Clock;
+use minimq_protocol::Language;
+use minimq_protocol::internal::sign_date;
+use tokio::time::Instant;
+
+use crate::calls::call::Call;
+use crate::calls::link::ConnectionContext;
+use crate::http::error::{Error, ErrorName, Result};
+use crate::sessions::member::{Identity, Member};
+
+/// The client's end of a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    pub(crate) is_encrypted: bool,
+}
+
+/// Begins the call of a request. `group` is empty for a send.
+pub(super) fn begin_call(
+    connection: &ConnectionContext,
+    peer: Peer,
+    headers: &HeaderMap,
+    group: &str,
+) -> Result<Call> {
+    let context = &connection.context;
+    let host = peer.address.ip();
+    let mut access_key = None;
+    let mut date_and_signature = None;
+    if let Some(authorization) = headers.get(AUTHORIZATION) {
+        if !(peer.is_encrypted || host.is_loopback() || context.config.grpc.http_plain_passwords) {
+            return Err(Error::new(
+                ErrorName::Forbidden,
+                "a password from another machine needs TLS: use https://. If a balancer ends TLS, set httpAllowPasswordsWithoutTls=true",
+            ));
+        }
+        let (user, password) = parse_basic(authorization.as_bytes()).ok_or_else(|| {
+            Error::new(
+                ErrorName::Unauthenticated,
+                "the header Authorization must have the scheme Basic, as `curl -u USER:PASSWORD` sends it",
+            )
+        })?;
+        let date = Clock::system().now_ms().to_string();
+        let signature = sign_date(&password, &date);
+        access_key = Some(user);
+        date_and_signature = Some((date, signature));
+    }
+    let identity = Identity {
+        client_id: match group {
+            "" => format!("{host}@http"),
+            _ => format!("{host}@http-{group}"),
+        },
+        access_key,
+    };
+    let session = context.sessions.open(&identity, || {
+        Member::new(&identity, Language::Http, "v1".to_owned())
+    })?;
+    Ok(Call::for_http(connection, session, date_and_signature))
+}
+
+/// Returns the user and the password.
+fn parse_basic(authorization: &[u8]) -> Option<(String, String)> {
+    let (scheme, encoded) = str::from_utf8(authorization).ok()?.split_once(' ')?;
+    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    // Brokers write the name to their audit log.
+    (scheme.eq_ignore_ascii_case("basic") && !user.contains(char::is_control))
+        .then(|| (user.to_owned(), password.to_owned()))
+}
+
+/// Keeps the session after a request that a broker has allowed, and does for it what an SDK does in the background.
+pub(super) fn keep_session(call: &Call) {
+    let context = &call.context;
+    context.sessions.linger(call.session.clone());
+    let mut activity = call.session.member.activity.lock();
+    let renewed = activity.renewed.get_or_insert_with(Instant::now);
+    if renewed.elapsed() < context.timings.http_heartbeat {
+        return;
+    }
+    *renewed = Instant::now();
+    // The next send to each topic registers again, and so learns of changed settings.
+    activity.published.clear();
+    if activity.group.is_some() {
+        let call = call.with_timeout(context.timings.short_timeout);
+        tokio::spawn(async move { call.send_heartbeat().await });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_may_have_any_character_and_a_user_no_line_break() {
+        let parse = |scheme: &str, text: &str| {
+            parse_basic(format!("{scheme} {}", STANDARD.encode(text)).as_bytes())
+        };
+        let account = Some(("app".to_owned(), "ü: x".to_owned()));
+        assert_eq!(parse("Basic", "app:ü: x"), account);
+        assert_eq!(parse("basic", "app:ü: x"), account);
+        assert_eq!(parse("Bearer", "app:x"), None);
+        assert_eq!(parse("Basic", "app"), None);
+        assert_eq!(parse("Basic", "a\nb:x"), None);
+    }
+}

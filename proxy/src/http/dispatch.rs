@@ -1,0 +1,115 @@
+//! Checks where an HTTP request comes from, and passes it to the operation of its route.
+
+use http::header::ORIGIN;
+use http::{Method, Request, Response};
+use hyper::body::Incoming;
+
+use crate::calls::link::ConnectionContext;
+use crate::calls::settle::Settlement;
+use crate::http::caller::{Peer, begin_call, keep_session};
+use crate::http::error::{Error, ErrorName, Result, json_response};
+use crate::http::query::Query;
+use crate::http::receive::receive;
+use crate::http::route::{Operation, Route};
+use crate::http::send::Sending;
+use crate::http::settle::{backoff, invisible_ms, settle};
+
+const OPENAPI_PATH: &str = "/v1/openapi.json";
+const OPENAPI: &str = include_str!("openapi.json");
+
+pub(crate) struct Answer {
+    /// The label in metrics.
+    pub(crate) operation: &'static str,
+    pub(crate) response: Response<Vec<u8>>,
+}
+
+impl Answer {
+    fn other(response: Response<Vec<u8>>) -> Self {
+        Self {
+            operation: "HttpOther",
+            response,
+        }
+    }
+
+    pub(crate) fn before_routing(error: Error) -> Self {
+        Self::other(error.into_response())
+    }
+}
+
+pub(crate) async fn handle_request(
+    connection: &ConnectionContext,
+    peer: Peer,
+    request: Request<Incoming>,
+) -> Answer {
+    let forbidden = |message| Answer::before_routing(Error::new(ErrorName::Forbidden, message));
+    if !connection.context.config.grpc.http_enable {
+        return forbidden("HTTP is turned off at this port: set httpEnable=true, or use an SDK");
+    }
+    // A cluster on a laptop has no users, and any web page can post to it. Browsers send `Origin` with every POST, also
+    // to the page's own host, which is the case of DNS rebinding. Their GETs have none, so no GET may touch data.
+    if request.headers().contains_key(ORIGIN) {
+        return forbidden(
+            "web pages may not use this port, so a request must not have the header Origin: call it from your server",
+        );
+    }
+    let path = request.uri().path();
+    if path == OPENAPI_PATH && matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Answer::other(json_response(OPENAPI.into()));
+    }
+    let route = match Route::parse(path) {
+        Ok(route) => route,
+        Err(error) => return Answer::before_routing(error),
+    };
+    let operation = route.operation.label();
+    let response = match run(connection, peer, &route, request).await {
+        Ok(json) => json_response(json),
+        Err(error) => {
+            tracing::info!(method = operation, peer = %peer.address.ip(), error = ?error.name, why = error.message, "refused");
+            error.into_response()
+        }
+    };
+    Answer {
+        operation,
+        response,
+    }
+}
+
+async fn run(
+    connection: &ConnectionContext,
+    peer: Peer,
+    route: &Route,
+    request: Request<Incoming>,
+) -> Result<Vec<u8>> {
+    let (head, body) = request.into_parts();
+    if head.method != Method::POST {
+        let message = "this route takes only POST, as in `curl -X POST`";
+        return Err(Error::new(ErrorName::MethodNotAllowed, message));
+    }
+    let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
+    let call = begin_call(connection, peer, &head.headers, &route.group)?;
+    let sending = Sending {
+        call: &call,
+        topic: &route.topic,
+        headers: &head.headers,
+        host: peer.address.ip(),
+    };
+    // The operations' futures are boxed, or a waiting receive would take the memory of the largest.
+    let settle = async |settlement, query: Query, body| {
+        query.finish()?;
+        Box::pin(settle(&call, route, settlement, body)).await
+    };
+    let json = match route.operation {
+        Operation::Send => Box::pin(sending.send_one(query, body)).await,
+        Operation::SendBatch => Box::pin(sending.send_batch(query, body)).await,
+        Operation::Receive => Box::pin(receive(&call, route, query, body)).await,
+        Operation::Acknowledge => settle(Settlement::Acknowledge, query, body).await,
+        Operation::Extend => {
+            let invisible_ms = invisible_ms(&mut query)?;
+            settle(Settlement::Extend { invisible_ms }, query, body).await
+        }
+        Operation::Retry => settle(Settlement::Retry(backoff(&mut query)?), query, body).await,
+        Operation::Reject => settle(Settlement::Reject, query, body).await,
+    }?;
+    keep_session(&call);
+    Ok(json)
+}

@@ -1,0 +1,133 @@
+//! The parameters in a request's URL. An operation takes those that it knows, and the rest is refused.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use minimq_protocol::internal::parse_duration;
+use percent_encoding::percent_decode_str;
+
+use crate::http::error::{Error, Result};
+
+/// A message has at most 128 properties, so this leaves room for as many keys.
+const MAX_PARAMETERS: usize = 256;
+
+/// Decodes the escapes in a part of a URL. Unlike a browser, it refuses a stray `%`: the names of dead-letter topics
+/// have that character, and would otherwise be misread only now and then.
+pub(super) fn unescape(text: &str) -> Result<String> {
+    let is_escape = |rest: &str| {
+        let digits = rest.as_bytes().get(..2);
+        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) if text.split('%').skip(1).all(is_escape) => Ok(decoded.into_owned()),
+        _ => Err(Error::invalid(format!(
+            "\"{text:.200}\" in the URL is not escaped UTF-8: write % as %25, as in %25DLQ%25billing"
+        ))),
+    }
+}
+
+pub(super) struct Query {
+    parameters: Vec<(String, String)>,
+    /// The names that the operation has asked for, for the error about any other.
+    known: Vec<&'static str>,
+}
+
+impl Query {
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        let pairs = || text.split('&').filter(|pair| !pair.is_empty());
+        if pairs().nth(MAX_PARAMETERS).is_some() {
+            let message = format!("a URL has at most {MAX_PARAMETERS} parameters");
+            return Err(Error::invalid(message));
+        }
+        let parameters = pairs().map(|pair| {
+            let pair = pair.replace('+', " ");
+            let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+            Ok((unescape(name)?, unescape(value)?))
+        });
+        Ok(Self {
+            parameters: parameters.collect::<Result<_>>()?,
+            known: Vec::new(),
+        })
+    }
+
+    /// The values of a parameter that may be repeated. An empty one is refused: it is usually a script's unset variable.
+    pub(super) fn all(&mut self, name: &'static str) -> Result<Vec<String>> {
+        self.known.push(name);
+        let found = self.parameters.extract_if(.., |(given, _)| given == name);
+        let values: Vec<_> = found.map(|(_, value)| value).collect();
+        if values.iter().any(String::is_empty) {
+            let message = format!("the parameter {name} is empty: give a value, or leave it out");
+            return Err(Error::invalid(message));
+        }
+        Ok(values)
+    }
+
+    pub(super) fn text(&mut self, name: &'static str) -> Result<Option<String>> {
+        let mut values = self.all(name)?;
+        if values.len() > 1 {
+            let message = format!("the parameter {name} is given more than once");
+            return Err(Error::invalid(message));
+        }
+        Ok(values.pop())
+    }
+
+    /// A parameter that `parse` converts. `expected` describes its values.
+    pub(super) fn parsed<T>(
+        &mut self,
+        name: &'static str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let Some(text) = self.text(name)? else {
+            return Ok(None);
+        };
+        parse(&text).map(Some).ok_or_else(|| {
+            Error::invalid(format!(
+                "the parameter {name} must be {expected}, not \"{text:.200}\""
+            ))
+        })
+    }
+
+    /// A length of time, in milliseconds.
+    pub(super) fn millis(
+        &mut self,
+        name: &'static str,
+        allowed: RangeInclusive<i64>,
+    ) -> Result<Option<i64>> {
+        let expected = "a length of time, such as 500ms, 20s or 1h30m";
+        let millis = self.parsed(name, expected, |text| {
+            i64::try_from(parse_duration(text).ok()?.as_millis()).ok()
+        })?;
+        if millis.is_some_and(|millis| !allowed.contains(&millis)) {
+            let [least, most] =
+                [allowed.start(), allowed.end()].map(|ms| Duration::from_millis(*ms as u64));
+            let message = format!("the parameter {name} must be from {least:?} to {most:?}");
+            return Err(Error::invalid(message));
+        }
+        Ok(millis)
+    }
+
+    /// The parameters `property.NAME`, without that prefix.
+    pub(super) fn properties(&mut self) -> Vec<(String, String)> {
+        const PREFIX: &str = "property.";
+        self.known.push("property.NAME");
+        self.parameters
+            .extract_if(.., |(name, _)| name.starts_with(PREFIX))
+            .map(|(mut name, value)| (name.split_off(PREFIX.len()), value))
+            .collect()
+    }
+
+    /// Refuses the parameters that the operation has not taken.
+    pub(super) fn finish(self) -> Result<()> {
+        let Some((name, _)) = self.parameters.first() else {
+            return Ok(());
+        };
+        let known = match &*self.known {
+            [] => "none".to_owned(),
+            known => known.join(", "),
+        };
+        Err(Error::invalid(format!(
+            "\"{name:.200}\" is no parameter of this route, which takes {known}"
+        )))
+    }
+}

@@ -1,0 +1,566 @@
+//! The routes below `/v1/`. `tests/interop/http.sh` runs real HTTP clients and schemathesis against them.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use minimq_client::Client;
+use minimq_proxy::internal::{self, Timings};
+use minimq_testkit::Keys;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::access::guarded;
+use super::sdk::{message, receive_request, system};
+use super::timeouts::proxy_with_silent_name_server;
+use super::{WAIT, cluster, start};
+use crate::mqadmin::support::Lab;
+
+#[derive(Debug)]
+struct Answer {
+    status: u16,
+    head: String,
+    json: Value,
+}
+
+impl Answer {
+    #[track_caller]
+    fn ok(self) -> Value {
+        assert_eq!(self.status, 200, "{}", self.json);
+        self.json
+    }
+
+    #[track_caller]
+    fn is(&self, status: u16, words: &str) {
+        let message = self.json["message"].as_str().unwrap_or_default();
+        assert!(self.status == status && message.contains(words), "{self:?}");
+        assert_eq!(self.json["mayBeStored"], status == 504, "{self:?}");
+    }
+}
+
+/// A client that connects anew for each request.
+#[derive(Clone)]
+struct Http {
+    address: String,
+    /// What precedes each request.
+    proxy_header: &'static str,
+    headers: String,
+}
+
+impl Http {
+    fn at(address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            proxy_header: "",
+            headers: String::new(),
+        }
+    }
+
+    fn of(lab: &Lab) -> Self {
+        Self::at(lab.cluster.proxy().unwrap())
+    }
+
+    fn with(&self, name: &str, value: &str) -> Self {
+        Self {
+            headers: format!("{}{name}: {value}\r\n", self.headers),
+            ..self.clone()
+        }
+    }
+
+    fn user(&self, account: &str) -> Self {
+        self.with(
+            "Authorization",
+            &format!("Basic {}", STANDARD.encode(account)),
+        )
+    }
+
+    /// Writes a request that announces `len` bytes.
+    async fn begin(&self, line: &str, len: usize, body: &[u8]) -> TcpStream {
+        let head = format!(
+            "{}{line} HTTP/1.1\r\nHost: mq\r\nConnection: close\r\nContent-Length: {len}\r\n{}\r\n",
+            self.proxy_header, self.headers
+        );
+        let mut stream = TcpStream::connect(&self.address).await.unwrap();
+        let request = [head.as_bytes(), body].concat();
+        stream.write_all(&request).await.unwrap();
+        stream
+    }
+
+    async fn ask(&self, line: &str, body: &[u8]) -> Answer {
+        answer_on(self.begin(line, body.len(), body).await).await
+    }
+
+    /// `path` lies below `/v1/topics/`.
+    async fn post(&self, path: &str, body: impl AsRef<[u8]>) -> Answer {
+        self.ask(&format!("POST /v1/topics/{path}"), body.as_ref())
+            .await
+    }
+
+    async fn receive(&self, group: &str, query: &str) -> Vec<Value> {
+        let answer = self.post(&format!("{group}/receive?{query}"), "").await;
+        answer.ok()["messages"].as_array().unwrap().clone()
+    }
+
+    async fn next(&self, group: &str, query: &str) -> Value {
+        self.receive(group, query).await.remove(0)
+    }
+
+    async fn settle(&self, path: &str, message: &Value) -> Answer {
+        let receipts = json!({ "receipts": [message["receipt"]] });
+        self.post(path, receipts.to_string()).await
+    }
+}
+
+async fn answer_on(mut stream: TcpStream) -> Answer {
+    let mut text = String::new();
+    let read = tokio::time::timeout(WAIT.0, stream.read_to_string(&mut text));
+    read.await.unwrap().unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").expect(&text);
+    assert!(head.contains("content-type: application/json"), "{text}");
+    Answer {
+        status: head[9..12].parse().unwrap(),
+        head: head.to_owned(),
+        json: serde_json::from_str(body).unwrap(),
+    }
+}
+
+/// A cluster with the topic `T` of one queue.
+async fn with_topic() -> (Lab, Http) {
+    let (lab, _) = start(cluster()).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    (lab, http)
+}
+
+const GROUP: &str = "T/groups/G";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_pass_unchanged_between_http_and_the_other_clients() {
+    let (lab, sdk) = start(cluster()).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    assert_eq!(http.receive(GROUP, "wait=0s").await, [] as [Value; 0]);
+    sdk.gets_nothing(&receive_request("Sdk", "T")).await;
+    let binary = b"\0\xff a=b&c";
+    let sender = http
+        .with("Content-Type", "application/x-www-form-urlencoded")
+        .with("Ce-Type", "order")
+        .with("traceparent", "00-ab-cd-01");
+    let query = "tags=Paid&key=k1&key=k2&messageGroup=m&property.city=K%C3%B6ln+1&property.none=";
+    let sent = sender.post(&format!("T/messages?{query}"), binary).await;
+    let sent = sent.ok();
+
+    let got = http.next(GROUP, "").await;
+    let expected = json!({
+        "id": sent["id"], "queueId": sent["queueId"], "queueOffset": 0, "broker": "broker-a", "topic": "T",
+        "tags": "Paid", "keys": ["k1", "k2"], "messageGroup": "m", "attempt": 1,
+        "body": null, "bodyBase64": STANDARD.encode(binary),
+        "properties": {
+            "city": "Köln 1", "none": "", "ce-type": "order", "traceparent": "00-ab-cd-01",
+            "content-type": "application/x-www-form-urlencoded",
+        },
+    });
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(got[name], *value, "{name}");
+    }
+    let by_sdk = sdk.receive(&receive_request("Sdk", "T"), 1).await.remove(0);
+    assert_eq!(by_sdk.body, binary[..]);
+    assert_eq!(system(&by_sdk).message_id, sent["id"]);
+    let classic: Value = serde_json::from_str(&lab.ok("topic consume T --each json")).unwrap();
+    for name in ["id", "tags", "keys", "queueOffset", "born", "stored"] {
+        assert_eq!(classic[name], got[name], "{name}");
+    }
+
+    sdk.send(message("T", "Ω \"from\" an SDK")).await;
+    assert_eq!(http.next(GROUP, "").await["body"], "Ω \"from\" an SDK");
+    // The client compresses a body of this size.
+    let large = "classic ".repeat(2000);
+    let client = Client::connect(lab.name_server()).await.unwrap();
+    let producer = client.producer("P").build().await.unwrap();
+    let sending = producer.send(minimq_client::Message::new("T", large.clone()));
+    sending.await.unwrap();
+    assert_eq!(http.next(GROUP, "").await["body"], large);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_stored_whole_and_a_repeat_only_once() {
+    let (lab, http) = with_topic().await;
+    let refused = http.post("T/messages?dedupId=a", "x").await;
+    refused.is(400, "mqadmin topic alter T --set dedup.window=600");
+    lab.ok("topic alter T --set dedup.window=600");
+    let first = http.post("T/messages?dedupId=a", "one").await.ok();
+    let keyed = http.with("Idempotency-Key", "a");
+    let repeat = keyed.post("T/messages", "other").await.ok();
+    assert_eq!(first["duplicate"], false);
+    assert_eq!(repeat["duplicate"], true);
+    assert_eq!(repeat["id"], first["id"]);
+    let differing = keyed.post("T/messages?dedupId=b", "x").await;
+    differing.is(400, "differ");
+
+    let batch = |messages: Value| json!({ "messages": messages }).to_string();
+    for (second, words) in [
+        (json!({ "body": "" }), "empty"),
+        (json!({}), "either body or bodyBase64"),
+        (json!({ "bodyBase64": "*" }), "not Base64"),
+        (
+            json!({ "body": "x", "after": "1s" }),
+            "unknown field `after`",
+        ),
+        (
+            json!({ "body": "x", "messageGroup": "m" }),
+            "same message group",
+        ),
+    ] {
+        let body = batch(json!([{ "body": "never" }, second]));
+        http.post("T/batch", body).await.is(400, words);
+    }
+    let too_many = batch(vec![json!({ "body": "x" }); 4097].into());
+    http.post("T/batch", too_many).await.is(400, "at most 4096");
+    let body = batch(json!([
+        { "body": "again", "dedupId": "a" },
+        { "bodyBase64": "dHdv", "tags": "B", "keys": ["k"], "properties": { "p": "v" } },
+    ]));
+    keyed
+        .post("T/batch", &body)
+        .await
+        .is(400, "idempotency-key");
+    // As a Windows editor saves it.
+    let results = http.post("T/batch", format!("\u{FEFF}{body}\r\n")).await;
+    let results = results.ok();
+    assert_eq!(results["messages"][0]["duplicate"], true);
+    assert_eq!(results["messages"][1]["queueOffset"], 1);
+    lab.stored("T", 2);
+    let got = http.receive(GROUP, "max=32").await;
+    assert_eq!(
+        Vec::from_iter(got.iter().map(|m| &m["body"])),
+        ["one", "two"]
+    );
+    assert_eq!(got[1]["properties"], json!({ "p": "v" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_acknowledged_extended_retried_or_rejected() {
+    let (_lab, http) = with_topic().await;
+    let settle =
+        async |verb: &str, message: &Value| http.settle(&format!("{GROUP}/{verb}"), message).await;
+    http.post("T/messages", "job").await.ok();
+    let first = http.next(GROUP, "invisible=1h").await;
+    let receipt = first["receipt"].as_str().unwrap();
+    let is_url_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    assert!(receipt.bytes().all(is_url_safe), "{receipt}");
+    // The new time replaces the hour.
+    settle("extend?invisible=1s", &first).await.ok();
+    let second = http.next(GROUP, "invisible=1h").await;
+    assert_eq!(second["attempt"], 2);
+    let stale = settle("extend", &first).await;
+    stale.is(409, "no effect");
+    assert_eq!(stale.json["stale"], json!([receipt]));
+    settle("retry?after=0s", &second).await.ok();
+    let third = http.next(GROUP, "invisible=1h").await;
+    assert_eq!(third["attempt"], 3);
+    settle("reject", &third).await.ok();
+
+    let unescaped = http.post("%DLQ%G/groups/repair/receive", "").await;
+    unescaped.is(400, "%25DLQ%25");
+    let dead = WAIT.until_async("the dead letter", async || {
+        let answer = http.post("%25DLQ%25G/groups/repair/receive", "").await;
+        answer.json["messages"].get(0).cloned()
+    });
+    assert_eq!(dead.await["body"], "job");
+
+    http.post("T/messages", "done").await.ok();
+    let done = http.next(GROUP, "invisible=1h").await;
+    let mixed = json!({ "receipts": [done["receipt"], "nonsense"] }).to_string();
+    http.post("T/groups/G/ack", mixed).await.is(400, "damaged");
+    settle("extend", &done).await.ok();
+    settle("ack", &done).await.ok();
+    settle("extend", &done).await.is(409, "no effect");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delays_priorities_order_and_the_start_of_a_group_are_honoured() {
+    // No message counts as being in memory, so no topic is young.
+    let (lab, _) = start(cluster().set("accessMessageInMemoryMaxRatio", "0")).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    http.post("T/messages?after=1h", "never").await.ok();
+    let far = "T/messages?at=2999-01-01T00:00:00Z";
+    assert_eq!(http.post(far, "never").await.status, 400);
+    http.post("T/messages?after=300ms", "later").await.ok();
+    let later = http.next(GROUP, "").await;
+    assert_eq!(later["body"], "later");
+    assert!(later["stored"].as_i64() >= later["due"].as_i64() && later["due"].is_i64());
+
+    let ordered = "T/groups/ordered";
+    assert!(
+        http.receive(ordered, "from=end&ordered=true&wait=0s")
+            .await
+            .is_empty()
+    );
+    for body in ["first", "second"] {
+        http.post("T/messages?messageGroup=m", body).await.ok();
+    }
+    lab.stored("T", 3);
+    let first = http.next(ordered, "ordered=true").await;
+    assert_eq!(first["body"], "first");
+    assert!(
+        http.receive(ordered, "ordered=true&wait=0s")
+            .await
+            .is_empty()
+    );
+    http.settle("T/groups/ordered/ack", &first).await.ok();
+    assert_eq!(http.next(ordered, "ordered=true").await["body"], "second");
+
+    http.post("T/messages?priority=1", "x")
+        .await
+        .is(400, "no priorities");
+    lab.ok("topic create P --set message.type=PRIORITY");
+    http.post("P/messages?priority=2", "urgent").await.ok();
+    assert_eq!(http.next("P/groups/G", "").await["priority"], 2);
+}
+
+#[cfg(feature = "filters")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_filters_of_a_request_and_of_its_group_apply() {
+    let (lab, _) = start(cluster().filter_servers(1)).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/filtersrv/examples/limit.wat");
+    lab.ok(&format!("filter deploy affordable {module}"));
+    lab.ok("filter attach affordable -g module -t T --param limit=100");
+    lab.ok("filter attach -g where -t T --where $.total<100");
+    for (price, tag) in [(250, "Dear"), (20, "Cheap")] {
+        let path = format!("T/messages?tags={tag}&property.price={price}");
+        http.post(&path, json!({ "total": price }).to_string())
+            .await
+            .ok();
+    }
+    for (group, query) in [
+        ("module", ""),
+        ("where", ""),
+        ("tags", "tags=Cheap||Free"),
+        ("sql", "sql=price+%3C+100"),
+    ] {
+        let got = http.next(&format!("T/groups/{group}"), query).await;
+        assert_eq!(got["tags"], "Cheap", "{group}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
+    let (_lab, http) = with_topic().await;
+    for (path, body, status, words) in [
+        ("T/messages?tag=A", "x", 400, "takes tags, key,"),
+        ("T/messages?tags=A&tags=B", "x", 400, "more than once"),
+        ("T/messages?dedupId=", "x", 400, "is empty"),
+        (
+            "T/messages?property.a=1&property.a=2",
+            "x",
+            400,
+            "two values",
+        ),
+        ("T/messages?property.TAGS=1", "x", 400, "reserved"),
+        ("T/messages?key=%FF", "x", 400, "UTF-8"),
+        ("T/messages?after=5", "x", 400, "such as 500ms"),
+        ("T/messages?at=1799000000", "x", 400, "milliseconds"),
+        ("T/messages?at=1799000000000&after=1s", "x", 400, "not both"),
+        ("T/messages", "", 400, "empty"),
+        ("a.b/messages", "x", 400, "illegal characters"),
+        (
+            "SCHEDULE_TOPIC_XXXX/messages",
+            "x",
+            400,
+            "SCHEDULE_TOPIC_XXXX",
+        ),
+        ("T/batch", "[", 400, "must be JSON"),
+        ("T/batch", r#"{"messages":[]}"#, 400, "1 to 4096"),
+        ("T/groups/G/receive?max=33", "", 400, "from 1 to 32"),
+        ("T/groups/G/receive?wait=21s", "", 400, "to 20s"),
+        ("T/groups/G/receive?tags=A&sql=a", "", 400, "not both"),
+        ("T/groups/G/receive", r#"{"max":2}"#, 400, "in the URL"),
+        ("T/groups/G/ack?after=1s", "", 400, "takes none"),
+        ("T/groups/G/ack", r#"{"receipts":[]}"#, 400, "1 to 1024"),
+        ("T/message", "x", 404, "/v1/topics/TOPIC/messages"),
+    ] {
+        http.post(path, body).await.is(status, words);
+    }
+    let packed = http.with("Content-Encoding", "gzip");
+    packed
+        .post("T/messages", "x")
+        .await
+        .is(400, "Content-Encoding");
+    // A page's GET has no `Origin`, so it must not receive.
+    http.ask("GET /v1/topics/T/groups/G/receive", b"")
+        .await
+        .is(405, "POST");
+    let page = http
+        .with("Origin", "http://mq")
+        .post("T/messages", "x")
+        .await;
+    page.is(403, "Origin");
+    assert!(!page.head.contains("access-control"), "{page:?}");
+
+    // A client that writes all before it reads gets the refusal too, and one that asks first sends nothing.
+    let oversized = vec![b'x'; 20 << 20];
+    http.post("T/messages", &oversized)
+        .await
+        .is(413, "maxMessageSize");
+    let asking = http.with("Expect", "100-continue");
+    let stream = asking
+        .begin("POST /v1/topics/T/messages", 1 << 40, b"")
+        .await;
+    answer_on(stream).await.is(413, "maxMessageSize");
+    let largest = http.post("T/messages", &oversized[..4 << 20]).await;
+    assert_eq!(largest.ok()["queueOffset"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_request_needs_its_own_password_and_right() {
+    let folder = tempfile::tempdir().unwrap();
+    let (lab, _) = guarded(&folder).await;
+    lab.topic("T", 1);
+    let nobody = Http::of(&lab);
+    let seller = nobody.user("the-seller:seller-secret");
+    let reader = nobody.user("the-reader:reader-secret");
+    seller.post("T/messages", "x").await.ok();
+    let got = reader.next(GROUP, "").await;
+    // The last two share the sessions of the requests above.
+    for stranger in [
+        nobody.clone(),
+        nobody.with("Authorization", "Bearer token"),
+        nobody.user("unknown:x"),
+        nobody.user("the-seller:wrong"),
+        nobody.user("the-reader:wrong"),
+    ] {
+        for answer in [
+            stranger.post("T/messages", "x").await,
+            stranger.post("T/messages?dedupId=a", "x").await,
+            stranger.post("T/groups/G/receive", "").await,
+            stranger.settle("T/groups/G/ack", &got).await,
+        ] {
+            answer.is(401, "curl -u");
+            assert!(answer.head.contains("www-authenticate: Basic"));
+        }
+    }
+    for answer in [
+        reader.post("T/messages", "x").await,
+        reader.post("T/groups/Other/receive", "").await,
+        seller.post("T/groups/G/receive", "").await,
+        seller.settle("T/groups/G/reject", &got).await,
+    ] {
+        answer.is(403, "permission");
+    }
+    reader.settle("T/groups/G/ack", &got).await.ok();
+
+    lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");
+    seller.post("T/messages", "x".repeat(10_000)).await.ok();
+    let limited = seller.post("T/messages", "x").await;
+    limited.is(429, "send.bytes=1");
+    assert!(limited.head.contains("retry-after"), "{limited:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_turn_http_off_and_allow_passwords_without_tls() {
+    let (lab, _) = with_topic().await;
+    let remote = |key: &str, value: &str| {
+        let keys = Keys::proxy()
+            .set("namesrvAddr", lab.name_server())
+            .set("grpcProxyProtocolFrom", "127.0.0.1")
+            .set(key, value);
+        let proxy = minimq_proxy::Proxy::start(&keys.config()).unwrap();
+        Http {
+            proxy_header: "PROXY TCP4 10.1.2.3 10.0.0.1 4000 8081\r\n",
+            ..Http::at(&proxy.local_addr().to_string())
+        }
+    };
+    let usual = remote("httpEnable", "true");
+    usual.post("T/messages", "x").await.ok();
+    let with_password = usual.user("a:b").post("T/messages", "x").await;
+    with_password.is(403, "httpAllowPasswordsWithoutTls");
+    let allowing = remote("httpAllowPasswordsWithoutTls", "true");
+    allowing.user("a:b").post("T/messages", "x").await.ok();
+
+    let (closed, sdk) = start(cluster().set("httpEnable", "false")).await;
+    let refused = Http::of(&closed).post("T/messages", "x").await;
+    refused.is(403, "httpEnable=true");
+    sdk.send(message("T", "x")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_long_poll_uses_no_attempt() {
+    let (lab, http) = with_topic().await;
+    let waiting = http
+        .begin("POST /v1/topics/T/groups/G/receive?invisible=1h", 0, b"")
+        .await;
+    WAIT.until("the member", || {
+        lab.line("consumerConnection -g G")
+            .out
+            .contains("127.0.0.1@http-G")
+    });
+    // The proxy closes its end once it has given up the request.
+    let (mut reading, mut writing) = waiting.into_split();
+    writing.shutdown().await.unwrap();
+    assert_eq!(reading.read(&mut [0]).await.unwrap(), 0);
+    http.post("T/messages", "x").await.ok();
+    assert_eq!(http.next(GROUP, "").await["attempt"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_client_is_registered_again_and_learns_of_changed_settings() {
+    let (lab, _) = with_topic().await;
+    let timings = Timings {
+        http_heartbeat: Duration::ZERO,
+        ..Timings::default()
+    };
+    let keys = Keys::proxy().set("namesrvAddr", lab.name_server());
+    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let http = Http::at(&proxy.local_addr().to_string());
+    lab.ok("topic alter T --set dedup.window=600");
+    http.post("T/messages?dedupId=a", "x").await.ok();
+    lab.ok("topic alter T --unset dedup.window");
+    let refused = http.post("T/messages?dedupId=a", "x").await;
+    refused.is(400, "does not deduplicate");
+
+    let got = http.next(GROUP, "invisible=1h").await;
+    // A restarted broker has forgotten its clients.
+    let broker = minimq::Role::Broker(0);
+    lab.cluster.stop_role(broker).await.unwrap();
+    lab.cluster.start_role(broker).await.unwrap();
+    WAIT.until_async("the member", async || {
+        http.post("T/groups/G/receive?wait=0s", "").await;
+        lab.line("consumerConnection -g G")
+            .out
+            .contains("127.0.0.1@http-G")
+    })
+    .await;
+    // The receipt works at another proxy.
+    Http::of(&lab).settle("T/groups/G/ack", &got).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trickling_request_ends_and_an_outage_says_that_nothing_is_stored() {
+    let timings = Timings {
+        request_read_timeout: Duration::from_millis(300),
+        http_timeout: Duration::from_millis(300),
+        ..Timings::default()
+    };
+    let (proxy, _name_server) = proxy_with_silent_name_server(timings);
+    let http = Http::at(&proxy);
+    let slow_body = http.begin("POST /v1/topics/T/messages", 2, b"x").await;
+    answer_on(slow_body).await.is(408, "Content-Length");
+    let mut slow_head = TcpStream::connect(&proxy).await.unwrap();
+    slow_head.write_all(b"POST /v1/topics").await.unwrap();
+    let read = tokio::time::timeout(WAIT.0, slow_head.read(&mut [0])).await;
+    assert_eq!(read.expect("the proxy closes it").unwrap(), 0);
+    http.post("T/messages", "x").await.is(503, "cluster health");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_send_that_no_slave_confirms_may_have_been_stored() {
+    let builder = cluster().set("brokerRole", "SYNC_MASTER");
+    let (lab, _) = start(builder.set("minInSyncReplicas", "1")).await;
+    let answer = Http::of(&lab).post("T/messages", "x").await;
+    answer.is(504, "dedupId");
+    lab.stored("T", 1);
+}
