@@ -14,6 +14,7 @@ const ORDER: Order = Order(&[
     "peer",
     "endpoint",
     "grpc",
+    "http",
     "topic",
     "member",
     "echo",

@@ -44,6 +44,7 @@ pub mod filter;
 #[doc(hidden)]
 pub mod frames;
 mod grpc;
+mod http;
 #[doc(hidden)]
 pub mod jetstream;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Benchmarks the gRPC proxy with the call pattern of RocketMQ's gRPC SDKs: one call for each sent message, and one for
 //! each acknowledgement. Compares a separate proxy, a proxy embedded in the broker, a "bare" server that only returns
-//! fixed replies, and optionally an external proxy.
+//! fixed replies, and optionally an external proxy. The embedded proxy also gets the same load over HTTP.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -16,6 +16,7 @@ use minimq_proxy::wire::{self, Resource, Time};
 use prost::Message;
 
 use crate::grpc::Channel;
+use crate::http::{Connections, HttpClient};
 use crate::measure::{Memory, total_cpu_seconds};
 use crate::options::ProxyOptions;
 use crate::output::print_line;
@@ -106,11 +107,11 @@ fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
 }
 
 /// The median time of a send while no other call is open, µs.
-fn sequential_send_micros(channel: &mut Channel) -> anyhow::Result<f64> {
+fn sequential_send_micros(mut send_one: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let mut times = Vec::new();
     for _ in 0..SEQUENTIAL_SENDS {
         let started = Instant::now();
-        send(channel, 1)?;
+        send_one()?;
         times.push(started.elapsed());
     }
     times.sort();
@@ -292,11 +293,11 @@ impl System {
 
     /// Runs `load` on all channels in parallel. Returns thousands of messages a second, and the servers' CPU seconds
     /// per million messages.
-    fn measure(
+    fn measure<C: Send>(
         &self,
-        channels: &mut [Channel],
+        channels: &mut [C],
         messages_per_client: u64,
-        load: fn(&mut Channel, u64) -> anyhow::Result<()>,
+        load: fn(&mut C, u64) -> anyhow::Result<()>,
     ) -> anyhow::Result<[f64; 2]> {
         let cpu = || total_cpu_seconds(&self.pids);
         let (before, started, count) = (
@@ -324,8 +325,8 @@ impl System {
     pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
         // Measure the latency before the other producers connect, because a proxy closes a new connection that stays
         // idle.
-        let sequential_latency =
-            sequential_send_micros(&mut Channel::connect(self.proxy, "producer@lone")?)?;
+        let mut lone = Channel::connect(self.proxy, "producer@lone")?;
+        let sequential_latency = sequential_send_micros(move || send(&mut lone, 1))?;
         let mut producers = (0..CLIENTS)
             .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -337,6 +338,27 @@ impl System {
             &mut consumers,
             (messages + SEQUENTIAL_SENDS) / CLIENTS,
             receive,
+        )?;
+        Ok([sends, send_cpu, receives, receive_cpu, sequential_latency])
+    }
+
+    /// As [`System::round`], over HTTP/1.1.
+    pub(crate) fn http_round(&self, messages: u64, reuse: Connections) -> anyhow::Result<[f64; 5]> {
+        let connect =
+            |in_flight| HttpClient::connect(self.proxy, TOPIC_AND_GROUP, in_flight, reuse);
+        let mut lone = connect(1)?;
+        let sequential_latency = sequential_send_micros(move || lone.send(BODY, 1))?;
+        let mut clients = (0..CLIENTS)
+            .map(|_| connect(MAX_IN_FLIGHT))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let [sends, send_cpu] =
+            self.measure(&mut clients, messages / CLIENTS, |client, count| {
+                client.send(BODY, count)
+            })?;
+        let [receives, receive_cpu] = self.measure(
+            &mut clients,
+            (messages + SEQUENTIAL_SENDS) / CLIENTS,
+            HttpClient::receive,
         )?;
         Ok([sends, send_cpu, receives, receive_cpu, sequential_latency])
     }
@@ -450,9 +472,17 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         .iter()
         .flat_map(|system| system.pids.clone())
         .collect();
-    let names: Vec<&str> = systems.iter().map(|system| &*system.name).collect();
-    let results = systems_in_turn(systems.len(), options.rounds, &pids, |index, _| {
-        systems[index].round(options.messages)
+    let http_loads = [
+        ("HTTP, open connections", Connections::Kept),
+        ("HTTP, a connection for each send", Connections::Renewed),
+    ];
+    let names = systems.iter().map(|system| &*system.name);
+    let names = Vec::from_iter(names.chain(http_loads.map(|(name, _)| name)));
+    let results = systems_in_turn(names.len(), options.rounds, &pids, |row, _| {
+        match row.checked_sub(systems.len()) {
+            None => systems[row].round(options.messages),
+            Some(load) => systems[embedded_row].http_round(options.messages, http_loads[load].1),
+        }
     })?;
     print_systems(
         &format!("1 KiB, {CLIENTS} clients"),
@@ -460,5 +490,7 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         &names,
         &results,
     )?;
-    print_ratios(&names, &results, embedded_row, bare_row)
+    print_ratios(&names, &results, embedded_row, bare_row)?;
+    (systems.len()..names.len())
+        .try_for_each(|row| print_ratios(&names, &results, row, embedded_row))
 }

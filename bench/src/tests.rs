@@ -225,10 +225,18 @@ async fn the_load_of_a_proxy_receives_what_it_has_sent() {
         broker: Some(broker.addr()),
         pids: vec![std::process::id()],
     };
-    let loading =
-        tokio::task::spawn_blocking(move || system.prepare().and_then(|()| system.round(800)));
-    let [sends, _, receives, ..] = loading.await.unwrap().unwrap();
-    assert!(sends > 0.0 && receives > 0.0);
+    let loading = tokio::task::spawn_blocking(move || {
+        system.prepare().unwrap();
+        [
+            system.round(800),
+            system.http_round(800, crate::http::Connections::Kept),
+            system.http_round(800, crate::http::Connections::Renewed),
+        ]
+    });
+    for round in loading.await.unwrap() {
+        let [sends, _, receives, ..] = round.unwrap();
+        assert!(sends > 0.0 && receives > 0.0);
+    }
     proxy.stop().await;
     broker.stop().await;
 }

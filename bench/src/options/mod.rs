@@ -77,7 +77,7 @@ pub enum Mode {
     Timers(TimersOptions),
     /// Measures receiving and acknowledging single messages, also beside RocketMQ 5 and NATS JetStream.
     Receive(ReceiveOptions),
-    /// Measures sends and receives through a proxy, also beside that of RocketMQ 5.
+    /// Measures sends and receives through a proxy, by gRPC and HTTP, also beside that of RocketMQ 5.
     Proxy(ProxyOptions),
     /// Measures quotas: how exact they are, an account beside one that floods, and what they cost.
     Quotas(QuotasOptions),
