@@ -3,7 +3,7 @@
 //!
 //! Two rules are checked. The audit and the model check that no acknowledged message is lost. And after each round of
 //! faults one member stays down, and sends have to resume with the other two, without an operator. The first rule
-//! wins if the running members of the in-sync set cannot tell whether they have lost a message.
+//! wins if the members that could be elected cannot tell whether they have lost a message.
 
 use super::faults::{self, Fault};
 use super::host::Host;
@@ -58,7 +58,7 @@ fn go_on_without_one(world: &mut World) {
     while world.sets[0].master().is_none() && now_ms() < deadline_ms {
         world.tick();
     }
-    if world.sets[0].master().is_none() && only_doubtful_logs_are_in_sync(&world.sets[0]) {
+    if world.sets[0].master().is_none() && only_doubtful_logs_are_left(&world.sets[0]) {
         return log_event("the set waits for the member that is down");
     }
     let mut end_before = None;
@@ -72,12 +72,15 @@ fn go_on_without_one(world: &mut World) {
     });
 }
 
-/// Whether members of the in-sync set are running, but a power cut has left none of them sure of the end of its log.
-fn only_doubtful_logs_are_in_sync(set: &SimulatedSet) -> bool {
+/// Whether a power cut has left no candidate sure of the end of its log. The candidates are the running members of the
+/// in-sync set. If the member that is down was elected after the cut, it is alone in that set, and they are the others.
+fn only_doubtful_logs_are_left(set: &SimulatedSet) -> bool {
     let in_sync = set.committed().in_sync;
-    let hosts = in_sync.iter().map(|id| &set.hosts[*id as usize]);
-    let mut running = hosts.filter(|host| host.is_up()).peekable();
-    running.peek().is_some() && !running.any(Host::is_log_intact)
+    let running = set.hosts.iter().filter(|host| host.is_up());
+    let (members, others): (Vec<_>, Vec<_>) =
+        running.partition(|host| in_sync.contains(&(host.id as i64)));
+    let candidates = if members.is_empty() { others } else { members };
+    !candidates.into_iter().any(Host::is_log_intact)
 }
 
 fn elected(set: &SimulatedSet) -> Option<usize> {
