@@ -366,7 +366,6 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::body::HaRuntimeInfo;
     use minimq_protocol::internal::health::{ProblemKind, ProblemList};
 
     use super::super::server_findings;
