@@ -1,4 +1,4 @@
-//! A stream wrapper that overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python
+//! Overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python
 //! SDKs put their whole list of endpoints there, which the crate `h2` rejects by resetting the stream. The proxy does
 //! not use the value.
 //!
@@ -7,14 +7,6 @@
 //! If the value was Huffman-coded, its Huffman flag is cleared, so the server sees a shorter value than the client
 //! sent. That is harmless for HPACK's dynamic table. The smaller entry only makes the server evict old entries later
 //! than the client does, and since indexes count from the newest entry, both sides still agree on them.
-
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::transport::peeked::Peeked;
 
 // RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
 const PREFACE_LEN: usize = 24;
@@ -32,24 +24,9 @@ const AUTHORITY_INDEX: usize = 1;
 const AUTHORITY: &[u8] = b":authority";
 const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
-/// A connection whose requests all have a valid `:authority`.
-pub(crate) struct AuthorityRewriter {
-    stream: Peeked,
-    frames: FrameScanner,
-}
-
-impl AuthorityRewriter {
-    pub(crate) fn new(stream: Peeked) -> Self {
-        Self {
-            stream,
-            frames: FrameScanner::new(),
-        }
-    }
-}
-
 /// Finds the header blocks among the bytes of a connection. Whatever is malformed is left for `h2` to refuse.
 #[derive(Default)]
-struct FrameScanner {
+pub(super) struct AuthorityRewriter {
     /// The bytes received so far of the next frame's header. For a padded HEADERS frame, this includes the pad length
     /// byte that follows the header.
     header: Vec<u8>,
@@ -67,15 +44,15 @@ fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
     bytes.split_off_mut(..len).unwrap_or_default()
 }
 
-impl FrameScanner {
-    fn new() -> Self {
+impl AuthorityRewriter {
+    pub(super) fn new() -> Self {
         Self {
             left_before_block: PREFACE_LEN,
             ..Self::default()
         }
     }
 
-    fn rewrite(&mut self, mut bytes: &mut [u8]) {
+    pub(super) fn rewrite(&mut self, mut bytes: &mut [u8]) {
         loop {
             take(&mut bytes, &mut self.left_before_block);
             self.hpack
@@ -271,50 +248,6 @@ impl HpackState {
     }
 }
 
-impl AsyncRead for AuthorityRewriter {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let already_filled = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        self.frames
-            .rewrite(&mut buffer.filled_mut()[already_filled..]);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for AuthorityRewriter {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -361,7 +294,7 @@ mod tests {
             for (sent, read) in &values {
                 for cut in 1..70 {
                     let mut bytes = connection(name, sent, cut);
-                    let mut frames = FrameScanner::new();
+                    let mut frames = AuthorityRewriter::new();
                     bytes.chunks_mut(cut).for_each(|part| frames.rewrite(part));
                     assert_eq!(bytes, connection(name, read, cut));
                 }
@@ -372,7 +305,7 @@ mod tests {
     fn rewritten_in_parts(sent: &[u8], mut next_len: impl FnMut() -> usize) -> Vec<u8> {
         let mut bytes = sent.to_vec();
         let mut rest = &mut bytes[..];
-        let mut frames = FrameScanner::new();
+        let mut frames = AuthorityRewriter::new();
         while !rest.is_empty() {
             frames.rewrite(take(&mut rest, &mut next_len()));
             assert!(frames.header.len() <= FRAME_HEADER_LEN);
@@ -422,7 +355,8 @@ mod tests {
         for _ in 0..2000 {
             let least = random.u8(..);
             let block: Vec<u8> = (0..random.u8(..)).map(|_| random.u8(least..)).collect();
-            FrameScanner::default().rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
+            AuthorityRewriter::default()
+                .rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
         }
     }
 }

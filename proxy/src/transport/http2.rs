@@ -22,10 +22,10 @@ use crate::wire::{HEALTH_SERVICE, SERVICE};
 /// HTTP/2 limit, clients would wait without learning why.
 const SURPLUS_STREAMS: usize = 100;
 
-pub(super) async fn serve(connection: &Arc<Connection>, stream: Peeked) {
+pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
     // Some SDKs send an `:authority` header that the HTTP/2 library would reject, so it is overwritten.
-    let stream = TokioIo::new(AuthorityRewriter::new(stream));
+    stream.rewriter = Some(AuthorityRewriter::new());
     let service = service_fn(|request| {
         if is_grpc(&request) {
             grpc::serve(connection.clone(), request)
@@ -46,7 +46,7 @@ pub(super) async fn serve(connection: &Arc<Connection>, stream: Peeked) {
             .max_concurrent_streams((context.config.grpc.max_streams + SURPLUS_STREAMS) as u32)
             // A consumer that closes resets all its streams at once, which hyper must not treat as a reset flood.
             .max_pending_accept_reset_streams(context.config.grpc.max_streams)
-            .serve_connection(stream, service);
+            .serve_connection(TokioIo::new(stream), service);
         connection.supervise(serving, http2::Connection::graceful_shutdown)
     })
     .await;

@@ -2,14 +2,18 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use minimq_remoting::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::transport::authority::AuthorityRewriter;
+
 pub(crate) struct Peeked {
     pub(super) first_bytes: Vec<u8>,
     pub(super) stream: Stream,
+    /// Set for HTTP/2. It changes the bytes as they are read.
+    pub(super) rewriter: Option<AuthorityRewriter>,
 }
 
 impl AsyncRead for Peeked {
@@ -18,11 +22,16 @@ impl AsyncRead for Peeked {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let already_filled = buffer.filled().len();
         if self.first_bytes.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        } else {
+            let len = self.first_bytes.len().min(buffer.remaining());
+            buffer.put_slice(self.first_bytes.drain(..len).as_slice());
         }
-        let len = self.first_bytes.len().min(buffer.remaining());
-        buffer.put_slice(self.first_bytes.drain(..len).as_slice());
+        if let Some(rewriter) = &mut self.rewriter {
+            rewriter.rewrite(&mut buffer.filled_mut()[already_filled..]);
+        }
         Poll::Ready(Ok(()))
     }
 }

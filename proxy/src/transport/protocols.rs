@@ -98,6 +98,7 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked
     Ok(Some(Peeked {
         first_bytes,
         stream,
+        rewriter: None,
     }))
 }
 
