@@ -12,6 +12,9 @@ env:
   MINIMQ_NO_SKIPS: "1"
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   build:
     runs-on: ubuntu-24.04
     steps:
@@ -23,7 +26,7 @@ jobs:
       - name: Install the tools
         run: |
           rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install --profile minimal "$rust"
+          rustup toolchain install --profile minimal --target wasm32-unknown-unknown "$rust"
           rustup default "$rust"
           python3 -m venv "$RUNNER_TEMP/zig"
           "$RUNNER_TEMP/zig/bin/pip" install -r packaging/archive/requirements.txt
@@ -38,6 +41,10 @@ jobs:
           cd "$RUNNER_TEMP"
           sh minimq-*-amd64/bin/minimq demo
           qemu-aarch64-static minimq-*-arm64/libexec/minimq demo
+      - name: Check the notices
+        run: for home in "$RUNNER_TEMP"/minimq-*-linux-*; do packaging/notices/check "$home/libexec/minimq" "$home"; done
+      - name: Check the crates
+        run: packaging/check-libraries "$RUNNER_TEMP"/minimq-*-amd64/libexec/minimq
       - uses: actions/upload-artifact@v4
         with:
           name: archives
@@ -59,24 +66,9 @@ jobs:
       - name: Run the demo
         run: cargo run --locked --bin minimq -- demo
 
-  # A job of its own, so that the build scripts of dependencies never run where the repository can be written.
-  publish:
-    needs: build
-    runs-on: ubuntu-24.04
-    permissions:
-      contents: write
-    steps:
-      - uses: actions/download-artifact@v4
-        with:
-          name: archives
-      - name: Make a draft of the release
-        env:
-          GH_TOKEN: ${{ github.token }}
-          GH_REPO: ${{ github.repository }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes ./*.tar.gz SHA256SUMS
-
+  # The jobs below build nothing, so that the build scripts of dependencies never run where something can be published.
   registry:
-    needs: build
+    needs: [tests, build]
     runs-on: ubuntu-24.04
     permissions:
       packages: write
@@ -112,3 +104,42 @@ jobs:
           sed -i "s|^image: .*|image: $REGISTRY/minimq:$VERSION|" "$chart/values.yaml"
           helm package "$chart"
           helm push "minimq-$VERSION.tgz" "oci://$REGISTRY/charts"
+
+  publish:
+    needs: registry
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: archives
+      - name: Publish the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes ./*.tar.gz SHA256SUMS
+
+  # Last, because a version on crates.io cannot be replaced.
+  crates:
+    needs: publish
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install --profile minimal "$rust"
+          rustup default "$rust"
+      # crates.io needs it for the relative links of the READMEs.
+      - name: Name the repository
+        run: git ls-files '*Cargo.toml' | xargs sed -i "/^license.workspace/a repository = \"$GITHUB_SERVER_URL/$GITHUB_REPOSITORY\""
+      - name: Publish the client and the filter SDK
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+        run: >-
+          cargo publish --locked --no-verify --allow-dirty
+          --package minimq-protocol --package minimq-remoting --package minimq-client
+          --package minimq-filter-sdk-macros --package minimq-filter-sdk
