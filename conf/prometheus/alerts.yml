@@ -3,19 +3,22 @@
 groups:
   - name: minimq
     rules:
+      # A new pod listens only when DNS has its name, which can take a minute.
       - alert: MinimqDown
         expr: up{job=~"minimq-.*"} == 0
-        for: 1m
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} ({{ $labels.job }}) does not answer"
 
+      # It counts, because an election changes the ids. It looks back a minute, so that no evaluation misses the short time between
+      # two restarts of an update. A name server that has moved to another address is no longer up under the old one.
       - alert: MinimqBrokerGone
-        expr: max_over_time(minimq_nameserver_broker[1h]) unless minimq_nameserver_broker unless on (instance) up == 0
+        expr: max_over_time(count without (broker_id) (minimq_nameserver_broker)[1h:15s]) unless max_over_time(count without (broker_id) (minimq_nameserver_broker)[1m:15s]) >= max_over_time(count without (broker_id) (minimq_nameserver_broker)[1h:15s]) and on (instance) up == 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The name server {{ $labels.instance }} no longer knows broker {{ $labels.broker_name }} ({{ $labels.broker_id }})"
+          summary: "The name server {{ $labels.instance }} no longer knows all {{ $value }} members of {{ $labels.broker_name }}"
 
       - alert: MinimqBrokerTakesNoMessages
         expr: minimq_storage_writable == 0
@@ -58,8 +61,9 @@ groups:
         annotations:
           summary: "The name server {{ $labels.instance }} takes no part in elections of masters; mqadmin cluster health says what to do"
 
+      # It looks back a minute for the same reason as MinimqBrokerGone.
       - alert: MinimqSlaveMissing
-        expr: minimq_replication_slaves - max_over_time(minimq_replication_slaves[3d]) < 0
+        expr: max_over_time(minimq_replication_slaves[1m]) - max_over_time(minimq_replication_slaves[3d]) < 0
         for: 2m
         labels: {severity: warning}
         annotations:

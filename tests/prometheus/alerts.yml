@@ -127,6 +127,39 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MinimqDown"}', value: 1}]
 
+  # Each pod is away for 100 s, and its successor has a new address. Between two restarts all are there for 40 s.
+  - name: an update of three pods
+    interval: 20s
+    input_series:
+      - {series: 'up{job="minimq-namesrv",instance="first"}', values: '1x14 stale'}
+      - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="0",instance="first"}', values: '1x14 stale'}
+      # This one waits for DNS.
+      - {series: 'up{job="minimq-namesrv",instance="new"}', values: '_x15 0x4 1x70'}
+      - {series: 'up{job="minimq-namesrv",instance="last"}', values: '1x90'}
+      - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="0",instance="last"}', values: '1x90'}
+      - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="2",instance="last"}', values: '1x14 stale _x4 1x70'}
+      - {series: 'minimq_nameserver_broker{broker_name="a",broker_id="3",instance="last"}', values: '1x21 stale _x4 1x63'}
+      - {series: 'minimq_replication_slaves{node_id="a"}', values: '2x14 1x3 2 2 1x4 2x64'}
+    promql_expr_test:
+      - expr: count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples: []
+
+  # The member that is elected trades its id for 0, and the former master returns with its own.
+  - name: a set has a new master, and another one loses a member
+    interval: 1m
+    input_series:
+      - {series: 'up{job="minimq-namesrv",instance="n"}', values: '1x30'}
+      - {series: 'minimq_nameserver_broker{broker_name="whole",broker_id="0",instance="n"}', values: '1x30'}
+      - {series: 'minimq_nameserver_broker{broker_name="whole",broker_id="1",instance="n"}', values: '_x12 1x18'}
+      - {series: 'minimq_nameserver_broker{broker_name="whole",broker_id="2",instance="n"}', values: '1x10 stale'}
+      - {series: 'minimq_nameserver_broker{broker_name="short",broker_id="0",instance="n"}', values: '1x30'}
+      - {series: 'minimq_nameserver_broker{broker_name="short",broker_id="2",instance="n"}', values: '1x10 stale'}
+    promql_expr_test:
+      - expr: count by (alertname, broker_name) (count_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MinimqBrokerGone",broker_name="short"}', value: 1}]
+
   - name: backups stop
     interval: 1h
     input_series:
