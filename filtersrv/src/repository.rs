@@ -47,6 +47,10 @@ enum Fetched {
 
 impl Repository {
     pub(crate) fn new(config: &FiltersrvConfig) -> io::Result<Self> {
+        #[allow(
+            deprecated,
+            reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
         if let Some(path) = &config.filter_class_repertory_trust {

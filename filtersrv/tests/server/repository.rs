@@ -156,6 +156,10 @@ fn secure_web(files: Files, certificate: &Path) -> Web {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(certificate, made.cert.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    #[allow(
+        deprecated,
+        reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

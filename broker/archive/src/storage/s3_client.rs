@@ -23,6 +23,10 @@ pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
 /// Builds the client for a bucket. An error names the setting that is wrong.
 pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
     // The HTTP client needs a process-wide TLS crypto provider. An error means that one is installed already.
+    #[allow(
+        deprecated,
+        reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
+    )]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         max_retries: 2,
