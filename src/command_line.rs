@@ -5,13 +5,14 @@
 //! of topics, groups and other metadata. *Classic clients* use RocketMQ's remoting protocol rather than gRPC.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use minimq_common::config::{Reading, Value};
+use minimq_broker::internal::access_address;
+use minimq_common::config::{Reading, Value, environment_name};
 use minimq_common::internal::AccessAddress;
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
@@ -338,12 +339,12 @@ fn start(options: &Options) -> Result<(), String> {
                 Err(reason) => return cluster.stop_checked().await.and(Err(reason)),
             }
         }
-        if options.host != IpAddr::V4(Ipv4Addr::LOCALHOST) && !options.host.is_loopback() {
+        if !options.host.is_loopback() {
             if !security.has_access_control {
-                eprintln!("warning: listening on {} without access control: anyone who can connect to this address can use the cluster", options.host);
+                eprintln!("warning: there are no users, so whoever reaches one of the ports below at {} can use and administer the cluster", options.host);
             }
             if options.host.is_unspecified() {
-                eprintln!("Clients will connect to {}. If they cannot reach that address, set another one: --set brokerIP1=ADDRESS", cluster.brokers().join(", "));
+                explain_addresses(&cluster, access_address(&config.get()));
             }
         }
         let console_port = match options.port {
@@ -361,6 +362,26 @@ fn start(options: &Options) -> Result<(), String> {
         drop(console);
         cluster.stop_checked().await
     })
+}
+
+/// Says which addresses clients get in their routes. Behind a mapped port, the cluster cannot tell whether they work.
+fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
+    if let Some((_, port)) = cluster.proxy().and_then(|proxy| proxy.rsplit_once(':')) {
+        match advertised {
+            Some(address) => eprintln!(
+                "Port {port} serves all clients. RocketMQ's classic clients that ask there will connect to {address}"
+            ),
+            None => eprintln!(
+                "Port {port} serves mqadmin, the Rust client, the gRPC SDKs and HTTP. For RocketMQ's classic clients, name the \
+                 address at which they reach it: --advertise HOST:PORT, or the variable {}",
+                environment_name(ACCESS_ADDRESS)
+            ),
+        }
+    }
+    eprintln!(
+        "Clients that ask at the name server's own port will connect to {}. The key brokerIP1 changes that address",
+        cluster.brokers().join(", ")
+    );
 }
 
 fn ready_message(cluster: &Cluster, console: Option<&Console>, started: Instant) -> String {

@@ -157,6 +157,8 @@ mod role {
             match *self {}
         }
 
+        pub(crate) fn set_cut_off(&self, _: bool) {}
+
         pub(crate) async fn stop(self) {}
 
         pub(crate) async fn drain_and_stop(self) {}

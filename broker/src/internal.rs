@@ -69,6 +69,8 @@ pub struct Membership {
     pub is_master: bool,
     /// The name servers count the broker as in sync.
     pub is_in_sync: bool,
+    /// The broker hears from its master, or from the slaves that it needs.
+    pub is_in_touch: bool,
     /// The broker has detected a problem with its disk or its network.
     pub has_machine_fault: bool,
     /// The number of members that the name servers count as in sync.
@@ -83,6 +85,11 @@ pub struct Membership {
     pub has_users_of_catalog: bool,
 }
 
+/// The key `remotingAccessAddr`.
+pub fn access_address(config: &crate::BrokerConfig) -> Option<String> {
+    Some(config.server.access_address.as_ref()?.as_str().to_owned())
+}
+
 /// The broker's current [`Membership`].
 pub fn membership(running: &Running) -> Membership {
     let broker = &running.broker;
@@ -95,6 +102,7 @@ pub fn membership(running: &Running) -> Membership {
         has_role: broker.role.is_known() && broker.role.epoch() > 0,
         is_master: !config.is_slave(),
         is_in_sync: in_sync.contains(&broker.identity.id),
+        is_in_touch: broker.replication.is_in_touch(),
         has_machine_fault: broker.replication.machine_fault().is_some(),
         in_sync_count: in_sync.len(),
         min_in_sync: config.store.min_in_sync_replicas,

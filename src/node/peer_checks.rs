@@ -13,6 +13,9 @@ use minimq_common::clock::Clock;
 use minimq_common::ready;
 use minimq_mqadmin::MAX_CLOCK_SKEW_S;
 use minimq_namesrv::internal::{GreetingError, greet};
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::gateway::{Topology, address_conflict};
 use minimq_remoting::{CallError, Client, ClientConfig, RequestSigner, SendError};
 use rustls::CertificateError;
 use tokio::net::TcpStream;
@@ -55,6 +58,26 @@ impl<'s> PeerChecker<'s> {
         };
         let client = Client::new(config).map_err(|error| error.to_string())?;
         Ok(Self { settings, client })
+    }
+
+    /// Warns if this node's set, by joining, would take routes from the classic clients of another set.
+    pub(super) async fn warn_of_address_conflict(&self, address: Option<&str>) {
+        let topology = &self.settings.topology;
+        if topology.is_in_first_set() {
+            return;
+        }
+        let answers = topology.name_servers().iter().map(async |peer| {
+            let (peer, request) = (peer.address(), Command::request(request::GET_TOPOLOGY));
+            let answer = self.client.call(&peer, request, CONNECT_TIMEOUT).await;
+            Topology::from_json(&answer.ok()?.body).ok()
+        });
+        let known = join_all(answers).await.into_iter().flatten();
+        let conflict = known.flat_map(|known| known.sets).find_map(|(name, set)| {
+            address_conflict(&topology.set, address, &name, set.advertised.as_deref())
+        });
+        if let Some(conflict) = conflict {
+            eprintln!("warning: {conflict}");
+        }
     }
 
     pub(super) async fn watch(&self) -> Infallible {

@@ -26,6 +26,8 @@ const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);
 /// A reason for not being ready is printed once it has lasted this long.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(5);
+/// A node is cut off once its broker has been out of touch with its set for this long. A failover takes less.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 pub(super) struct ReadinessMonitor<'s> {
     settings: &'s Settings<'s>,
@@ -58,6 +60,14 @@ impl<'s> ReadinessMonitor<'s> {
 
     /// Keeps the node's health problems up to date. Cancel safe.
     pub(super) async fn run(&mut self, roles: &Roles<'_>) -> Infallible {
+        // Side by side, because a check can wait for peers that do not answer.
+        tokio::select! {
+            never = self.check_forever(roles) => never,
+            never = watch_isolation(roles) => never,
+        }
+    }
+
+    async fn check_forever(&mut self, roles: &Roles<'_>) -> Infallible {
         loop {
             if let Some(broker) = &roles.broker {
                 self.check_once(roles, broker).await;
@@ -138,6 +148,8 @@ impl<'s> ReadinessMonitor<'s> {
                 "{} of the {} nodes that {set} needs are in sync",
                 member.in_sync_count, member.min_in_sync
             ))
+        } else if roles.is_cut_off() && problems.is_ready() {
+            Some(format!("this node is cut off from the rest of {set}"))
         } else {
             None
         };
@@ -193,5 +205,19 @@ impl<'s> ReadinessMonitor<'s> {
         }
         self.has_been_ready = true;
         welcome::announce_ready(settings, self.console.as_ref(), self.started.elapsed());
+    }
+}
+
+/// Sends the clients of the proxy away while the node is cut off, since it cannot serve them.
+async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
+    let mut last_in_touch = Instant::now();
+    loop {
+        if let Some(broker) = &roles.broker
+            && membership(broker).is_in_touch
+        {
+            last_in_touch = Instant::now();
+        }
+        roles.set_cut_off(last_in_touch.elapsed() >= CUT_OFF_AFTER);
+        tokio::time::sleep(INTERVAL_WHEN_READY).await;
     }
 }

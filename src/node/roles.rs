@@ -2,6 +2,7 @@
 //! proxy. A node is one machine of a cluster. Only the nodes of the cluster's first broker set (a master and its
 //! slaves) run a name server.
 
+use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +78,7 @@ pub(super) struct Roles<'s> {
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
+    is_cut_off: Cell<bool>,
     /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
     /// problems too.
     pub(super) problems: watch::Sender<ProblemList>,
@@ -95,6 +97,7 @@ impl<'s> Roles<'s> {
             filter_server: None,
             proxy: None,
             local_brokers: LocalBrokers::default(),
+            is_cut_off: Cell::new(false),
             problems: watch::Sender::new(not_ready("the node is starting")),
         };
         match roles.start_all(config).await {
@@ -176,6 +179,17 @@ impl<'s> Roles<'s> {
                 .broker
                 .config
                 .override_with(|broker_config| broker_config.store.min_in_sync_replicas = copies);
+        }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.get()
+    }
+
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.set(is_cut_off);
+        if let Some(proxy) = &self.proxy {
+            proxy.set_cut_off(is_cut_off);
         }
     }
 

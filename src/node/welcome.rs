@@ -41,8 +41,11 @@ pub(super) fn announce_start(settings: &Settings<'_>) {
         eprintln!("warning: two nodes stop taking messages when either is lost: add a third");
     }
     if settings.key.is_none() && !topology.listen.is_loopback() {
+        let local = topology.local_peer();
         eprintln!(
-            "warning: with --insecure, anyone who can connect to this machine can use the cluster"
+            "warning: with --insecure, whoever reaches the port {} or {} of this machine can use and administer the cluster",
+            local.port,
+            local.ports().broker(0)
         );
     }
 }

@@ -1,11 +1,15 @@
 //! What RocketMQ's classic clients get at the gateways of nodes.
 #![cfg(feature = "proxy")]
 
+use std::io::{ErrorKind, Read, Write};
+use std::time::Duration;
+
 use minimq_client::ClientTls;
 use minimq_protocol::Command as Request;
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
 use minimq_remoting::{ClientConfig, RequestSigner};
+use minimq_testkit::Signal;
 
 use super::*;
 
@@ -53,7 +57,7 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
     assert_eq!(call(&send).await.code, response::NO_PERMISSION);
     Credentials::new("shop", "secret123").sign(&mut send);
 
-    machines.node(master).signal(minimq_testkit::Signal::TERM);
+    machines.node(master).signal(Signal::TERM);
     WAIT.until_async("the master has stopped", async || {
         let has_stopped = !machines.node(master).is_running();
         let answer = call(&send).await;
@@ -71,4 +75,84 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
 
     machines.ok("broker alter broker-a --set remotingAccessAddr=localhost:2");
     assert_says(&machines.run("cluster health").out, &["remotingAccessAddr"]);
+}
+
+fn check_status(address: &str) -> String {
+    let mut stream = std::net::TcpStream::connect(address).unwrap();
+    stream.write_all(b"GET /servingz HTTP/1.0\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).unwrap()[9..12].to_owned()
+}
+
+#[test]
+fn a_node_that_is_cut_off_fails_the_balancers_check_and_ends_its_connections() {
+    let mut machines = Machines::new(3);
+    let options = "--key cluster.key --set tls.server.mode=permissive";
+    machines.start_all(&[0, 1, 2], options);
+    let master = machines.master();
+    for lonely in [master, (master + 1) % 3] {
+        let port = format!("127.0.0.1:{}", machines.ports[lonely] + 4);
+        WAIT.until("it serves", || check_status(&port) == "200");
+        let requests = [
+            &crate::proxy::gateway::route().to_frame()[..],
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
+        ]
+        .map(<[u8]>::to_vec);
+        let clients = requests.map(|request| {
+            let mut stream = std::net::TcpStream::connect(&port).unwrap();
+            // Well before the proxy would end it for being silent.
+            stream
+                .set_read_timeout(Some(Duration::from_secs(25)))
+                .unwrap();
+            stream.write_all(&request).unwrap();
+            stream
+        });
+        let others = [(lonely + 1) % 3, (lonely + 2) % 3];
+        for other in others {
+            machines.node(other).signal(Signal::STOP);
+        }
+        WAIT.until("it is cut off", || check_status(&port) == "503");
+        WAIT.until("it is not ready", || !machines.is_ready(lonely));
+        for mut client in clients {
+            let end = client.read_to_end(&mut Vec::new());
+            assert_ne!(
+                end.map_err(|error| error.kind()),
+                Err(ErrorKind::WouldBlock)
+            );
+        }
+        for other in others {
+            machines.node(other).signal(Signal::CONT);
+        }
+        WAIT.until("all are ready", || (0..3).all(|one| machines.is_ready(one)));
+    }
+}
+
+#[test]
+fn a_set_that_would_take_routes_from_classic_clients_is_named_at_its_start_and_gets_no_topic() {
+    let mut machines = Machines::new(2);
+    machines.start_all(&[0], "--key cluster.key --advertise localhost:1");
+    machines.ok("topic create T --queues 1");
+    let join = format!(
+        "--key cluster.key --join {} --set brokerName=new",
+        machines.address(0)
+    );
+    machines.start_all(&[1], &join);
+    let conflict = [
+        "reach broker-a at localhost:1",
+        "new has no address",
+        "--advertise",
+    ];
+    assert_says(&machines.node(1).log(), &conflict);
+    let resize = format!(
+        "topic resize T --sets broker-a,new -n {}",
+        machines.address(0)
+    );
+    let alter = format!(
+        "broker alter new -n {} --set remotingAccessAddr",
+        machines.address(0)
+    );
+    assert_says(&machines.run(&resize).err, &conflict);
+    machines.ok(&format!("{alter}=localhost:1"));
+    assert_says(&machines.run(&resize).err, &["new has the same address"]);
+    machines.ok(&format!("{alter}=localhost:2"));
+    machines.ok(&resize);
 }

@@ -416,6 +416,31 @@ async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_not_valid_http_is_refused_in_json() {
+    let (_lab, http) = with_topic().await;
+    for path in ["T/groups/G/receive?where=a>1", "T/messages?key=a b"] {
+        http.post(path, "").await.is(400, "percent-encode");
+    }
+    let long = "x".repeat(70_000);
+    for (http, path) in [
+        (http.with("a b", "c"), "T/messages"),
+        (http.with("Content-Length", "x"), "T/messages"),
+    ] {
+        http.post(path, "").await.is(400, "not valid HTTP");
+    }
+    let many_headers = (0..101).fold(http.clone(), |http, _| http.with("a", "b"));
+    for answer in [
+        http.post(&format!("T/messages?key={long}"), "").await,
+        http.with("a", &long).post("T/messages", "").await,
+        many_headers.post("T/messages", "").await,
+    ] {
+        answer.is(413, "64 KiB");
+    }
+    let lower_case = http.ask("post /v1/topics/T/messages", b"").await;
+    lower_case.is(405, "POST");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_request_needs_its_own_password_and_right() {
     let folder = tempfile::tempdir().unwrap();
     let (lab, _) = guarded(&folder).await;
@@ -551,8 +576,11 @@ async fn a_trickling_request_ends_and_an_outage_says_that_nothing_is_stored() {
     answer_on(slow_body).await.is(408, "Content-Length");
     let mut slow_head = TcpStream::connect(&proxy).await.unwrap();
     slow_head.write_all(b"POST /v1/topics").await.unwrap();
-    let read = tokio::time::timeout(WAIT.0, slow_head.read(&mut [0])).await;
-    assert_eq!(read.expect("the proxy closes it").unwrap(), 0);
+    answer_on(slow_head).await.is(408, "empty line");
+    // An idle connection is only closed: a client would take an answer for that of its next request.
+    let mut idle = TcpStream::connect(&proxy).await.unwrap();
+    idle.write_all(b"GET /none HTTP/1.1\r\n\r\n").await.unwrap();
+    assert_eq!(answer_on(idle).await.status, 404);
     http.post("T/messages", "x").await.is(503, "cluster health");
 }
 

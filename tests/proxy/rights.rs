@@ -170,3 +170,20 @@ async fn refused_clients_keep_no_place() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_whose_http_requests_are_refused_keeps_no_place() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let folder = tempfile::tempdir().unwrap();
+    let (lab, _first) = guarded(&folder, "2").await;
+    let address = lab.cluster.proxy().unwrap();
+    let mut refused = tokio::net::TcpStream::connect(address).await.unwrap();
+    let request = b"POST /v1/topics/T/messages HTTP/1.1\r\nContent-Length: 1\r\n\r\nx";
+    // It is never idle, so only its eviction ends it.
+    WAIT.until_async("the end of the connection", async || {
+        let _ = refused.write_all(request).await;
+        refused.read(&mut [0; 4096]).await.unwrap_or(0) == 0
+    })
+    .await;
+}

@@ -1,5 +1,6 @@
 //! The state of replication for operators: `mqadmin haStatus` (`DefaultHAService` of RocketMQ 5.x) and metrics.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_protocol::body::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
@@ -108,6 +109,18 @@ impl Replication {
             || is_excluded
             || self.master.replication_problem().is_some()
             || self.lag_problem().is_some()
+    }
+
+    /// Whether this broker has heard from its set within a lease: from its master, or from a slave if it needs one.
+    pub(crate) fn is_in_touch(&self) -> bool {
+        if !self.config.get().is_slave() {
+            return !self.slaves.is_isolated();
+        }
+        let lease = self.slaves.lease();
+        let received_at = self.master.progress.0.lock().received_at;
+        // A slave that needs an operator has reached its master, but copies nothing.
+        received_at.is_some_and(|at| at.elapsed() < lease)
+            || self.master.needs_operator.load(Ordering::Relaxed)
     }
 
     /// A master's view of its slaves, or a slave's view of its own copy.

@@ -232,6 +232,7 @@ impl State {
                 .unwrap_or_default();
             let mut set = SetTopology::default();
             set.advertised = self.access_addresses.read().get(&name).cloned();
+            set.is_open = self.open_sets.read().contains(&name);
             set.cluster = data.cluster;
             for (broker, servers) in members.filter_servers.iter() {
                 set.filter_servers

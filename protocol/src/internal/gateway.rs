@@ -43,6 +43,26 @@ pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 /// The configuration key for the address that a broker set advertises, and the registration field that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
+/// Why the gateways of the set `other` would give classic clients no route that includes `set`, if so. The addresses are
+/// the advertised ones. If `other` has none, it has no such clients.
+pub fn address_conflict(
+    set: &str,
+    address: Option<&str>,
+    other: &str,
+    other_address: Option<&str>,
+) -> Option<String> {
+    let other_address = other_address.filter(|_| set != other)?;
+    let fault = match address {
+        None => "no address",
+        Some(address) if address == other_address => "the same address",
+        Some(_) => return None,
+    };
+    Some(format!(
+        "RocketMQ's classic clients reach {other} at {other_address}, but {set} has {fault}, so they lose the route of each \
+         topic that gets queues there. Give {set} an address of its own, with --advertise or the key {ACCESS_ADDRESS}"
+    ))
+}
+
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
@@ -109,6 +129,8 @@ body! {
         cluster: Option<String> = "cluster";
         /// The filter servers, by the address of their broker.
         filter_servers: BTreeMap<String, Vec<String>> = "filterServers";
+        /// Whether the set admits any client.
+        is_open: bool = "isOpen";
         /// The brokers' addresses by id. The master has 0.
         members: BTreeMap<i64, String> = "members";
     }

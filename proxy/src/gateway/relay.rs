@@ -143,14 +143,16 @@ impl Relay {
         Ok(())
     }
 
-    /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops. The caller
-    /// then resets the client's connection.
+    /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops or is cut
+    /// off. The caller then resets the client's connection.
     async fn run(&mut self) {
         let gateway = self.dialer.gateway.clone();
         let timings = &gateway.timings;
         let mut topology = gateway.topology.subscribe();
         let mut watchdog = Watchdog::new(self.activity());
         let mut tick = pin!(sleep(timings.short_timeout));
+        let dismissal = gateway.isolation.until_dismissed(timings.drain);
+        let mut end = pin!(gateway.stopping.run_until_cancelled(dismissal));
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
@@ -174,7 +176,7 @@ impl Relay {
                     self.follow_topology();
                     tick.set(sleep(timings.short_timeout));
                 }
-                () = gateway.stopping.cancelled() => {
+                _ = &mut end => {
                     let _ = timeout(gateway.shutdown_time, self.drain_for_shutdown()).await;
                     break;
                 }

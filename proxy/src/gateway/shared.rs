@@ -17,6 +17,7 @@ use crate::config::ProxyConfig;
 use crate::gateway::addresses::{Addresses, GatewayConfig};
 use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::TopologyWatch;
+use crate::isolation::Isolation;
 use crate::timings::Timings;
 
 /// The client's address and TLS status, as determined when its connection was accepted.
@@ -50,6 +51,7 @@ pub(crate) struct Gateway {
     pub(super) local_brokers: Option<Dialer>,
     pub(super) timings: Timings,
     pub(super) stopping: CancellationToken,
+    pub(crate) isolation: Isolation,
     /// The grace period for open connections at shutdown (`grpcShutdownTimeSeconds`).
     pub(super) shutdown_time: Duration,
     /// Limits the memory of the frames that all connections buffer.
@@ -82,6 +84,7 @@ impl Gateway {
             local_brokers,
             timings,
             stopping,
+            isolation: Isolation::default(),
             shutdown_time: Duration::from_secs(settings.grpc.shutdown_s),
             budget: FrameBudget::new(
                 usize::try_from(settings.grpc.max_pending_bytes.0).unwrap_or(usize::MAX),
@@ -91,10 +94,29 @@ impl Gateway {
         })
     }
 
-    pub(crate) async fn follow_topology(self: Arc<Self>) {
-        self.stopping
-            .run_until_cancelled(self.topology.poll_forever())
-            .await;
+    /// `port` is the address on which the proxy listens.
+    pub(crate) async fn follow_topology(self: Arc<Self>, port: SocketAddr) {
+        let following = async {
+            tokio::join!(self.topology.poll_forever(), self.warn_if_open(port));
+        };
+        self.stopping.run_until_cancelled(following).await;
+    }
+
+    /// Brokers without users may rely on a firewall that shows only the proxy's port.
+    async fn warn_if_open(&self, port: SocketAddr) {
+        if port.ip().is_loopback() {
+            return;
+        }
+        let is_open = |topology: Arc<Topology>| topology.sets.values().any(|set| set.is_open);
+        let mut topology = self.topology.fresh().await;
+        while !topology.is_ok_and(is_open) {
+            tokio::time::sleep(self.timings.report_interval).await;
+            topology = self.topology.cached();
+        }
+        tracing::warn!(
+            "the brokers have no users, so whoever reaches {port} can administer the cluster, and delete its topics. Turn on \
+             their access control, or set gatewayEnable=false to serve only the gRPC SDKs and HTTP there"
+        );
     }
 
     pub(super) fn addresses<'a>(&'a self, topology: &'a Topology) -> Addresses<'a> {

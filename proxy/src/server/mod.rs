@@ -127,7 +127,7 @@ impl Proxy {
         let stopping = &context.stopping;
         start_accepting(proxy.clone(), listener, tasks.clone());
         if settings.grpc.gateway_enable {
-            tasks.spawn(proxy.gateway.clone().follow_topology());
+            tasks.spawn(proxy.gateway.clone().follow_topology(address));
         }
         tasks.spawn(
             stopping
@@ -172,6 +172,12 @@ impl Running {
     #[doc(hidden)]
     pub fn monitored(&self) -> Arc<dyn Monitored> {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
+    }
+
+    /// While the proxy's machine is cut off from its cluster, the proxy ends its connections, and `/servingz` fails.
+    #[doc(hidden)]
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.proxy.gateway.isolation.set(is_cut_off);
     }
 
     /// Like [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that load

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use minimq_common::internal::Charge;
@@ -24,6 +24,8 @@ pub(super) struct Connection {
     permit: Option<OwnedSemaphorePermit>,
     total_calls: AtomicU64,
     open_calls: AtomicUsize,
+    /// Whether a broker has allowed one of its HTTP requests, which have no slot in `shared.clients`.
+    is_http_admitted: AtomicBool,
 }
 
 /// Counts a call until it is dropped.
@@ -56,40 +58,47 @@ impl Connection {
             permit,
             total_calls: AtomicU64::new(0),
             open_calls: AtomicUsize::new(0),
+            is_http_admitted: AtomicBool::new(false),
         })
     }
 
-    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops.
+    /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops or
+    /// is cut off. Returns the error with which hyper has ended it, if any.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,
         shut_down_gracefully: impl FnOnce(Pin<&mut F>),
-    ) {
+    ) -> Option<hyper::Error> {
         let context = &self.proxy.context;
         let mut serving = pin!(serving);
         tokio::select! {
             ended = &mut serving => {
-                if let Err(error) = ended && self.total_calls.load(Ordering::Relaxed) == 0 {
-                    self.proxy.log_connection_failure(self.peer.address, &error);
+                if let Err(error) = &ended && self.total_calls.load(Ordering::Relaxed) == 0 {
+                    self.proxy.log_connection_failure(self.peer.address, error);
                 }
-                return;
+                return ended.err();
             }
             () = self.until_idle() => {}
             () = self.shared.responses.until_stalled(context.timings.response_read_timeout) => {
                 tracing::warn!(peer = %self.peer.address, "a client does not read its responses: its connection is closed");
-                return;
+                return None;
             }
-            () = self.until_evictable() => return,
+            () = self.until_evictable() => return None,
+            () = self.proxy.gateway.isolation.until_dismissed(context.timings.drain) => {}
             () = context.stopping.cancelled() => {}
         }
-        // The connection is idle, or the proxy is stopping: give open calls time to finish.
+        // Give open calls time to finish.
         shut_down_gracefully(serving.as_mut());
         let grace_period = if context.stopping.is_cancelled() {
             Duration::from_secs(context.config.grpc.shutdown_s)
         } else {
             context.timings.drain
         };
-        let _ = timeout(grace_period, serving).await;
+        timeout(grace_period, serving).await.ok()?.err()
+    }
+
+    pub(super) fn admit_http(&self) {
+        self.is_http_admitted.store(true, Ordering::Relaxed);
     }
 
     /// Returns when the connection has had no calls for `timings.idle`. If it is over the connection limit, returns
@@ -119,7 +128,9 @@ impl Connection {
             self.shared.clients.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;
-                if self.shared.clients.has_admitted() {
+                if self.shared.clients.has_admitted()
+                    || self.is_http_admitted.load(Ordering::Relaxed)
+                {
                     break;
                 }
                 if self.proxy.connection_permits.available_permits() == 0 {

@@ -1,64 +1,98 @@
 //! Serves one HTTP/1.1 connection of the proxy.
 
-use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use http::{Request, Response};
-use http_body_util::Full;
-use hyper::body::Incoming;
+use http::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use minimq_remoting::Stream;
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use crate::http::dispatch::{Answer, handle_request};
+use crate::http::dispatch::Answer;
 use crate::http::error::{Error, ErrorName};
 use crate::transport::connection::Connection;
-use crate::transport::peeked::Peeked;
+use crate::transport::peeked::{Correction, Peeked};
+use crate::transport::plain_http::{answer, count};
 use crate::wire::memory::CONNECTION_BYTES;
 
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
-    let serving = http1::Builder::new()
+    let read_timeout = context.timings.request_read_timeout;
+    stream.correction = Correction::WithholdEmptyRefusal;
+    let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(context.timings.request_read_timeout)
+        .header_read_timeout(read_timeout)
         // The limit of a request's line and headers. Each connection is charged this much.
         .max_buf_size(CONNECTION_BYTES)
         .serve_connection(
-            TokioIo::new(&mut stream),
+            TokioIo::new(stream),
             service_fn(|request| answer(connection.clone(), request)),
         );
-    connection
-        .supervise(serving, http1::Connection::graceful_shutdown)
+    let failure = connection
+        .supervise(&mut serving, |serving| {
+            Pin::new(&mut **serving.get_mut()).graceful_shutdown();
+        })
         .await;
-    // Many clients read the answer only after they have written the whole request. Closing a socket with unread bytes
-    // would reset it, and hide from them why an oversized request was refused.
-    let mut nowhere = tokio::io::sink();
-    let discarding = timeout(
-        context.timings.drain,
-        tokio::io::copy(&mut stream, &mut nowhere),
-    );
-    context.stopping.run_until_cancelled(discarding).await;
+    let parts = serving.into_parts();
+    let Peeked {
+        mut stream,
+        correction,
+        ..
+    } = parts.io.into_inner();
+    // An idle connection times out too, but has no request to answer.
+    let needs_answer = |failure: &hyper::Error| {
+        matches!(correction, Correction::RefusalWithheld)
+            || (failure.is_timeout() && !parts.read_buf.is_empty())
+    };
+    let refusal = failure
+        .filter(needs_answer)
+        .map(|failure| Answer::before_routing(explain(&failure, read_timeout)));
+    let closing = async {
+        if let Some(refusal) = refusal {
+            write_last(&mut stream, count(connection, refusal)).await?;
+        }
+        // Many clients read the answer only after they have written the whole request. Closing a socket with unread
+        // bytes would reset it, and hide from them why an oversized request was refused.
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let closing = timeout(context.timings.drain, closing);
+    context.stopping.run_until_cancelled(closing).await;
 }
 
-/// Answers one request that is not a gRPC call, in either version of HTTP.
-pub(super) fn answer(
-    connection: Arc<Connection>,
-    request: Request<Incoming>,
-) -> BoxFuture<'static, Result<Response<Full<Bytes>>, Infallible>> {
-    Box::pin(async move {
-        let Answer {
-            operation,
-            response,
-        } = match connection.open_call() {
-            Ok(_call) => handle_request(&connection.shared, connection.peer, request).await,
-            Err(reason) => Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason)),
-        };
-        let status = response.status().as_u16();
-        connection.proxy.counts.add(operation, status.into());
-        let responses = &connection.shared.responses;
-        Ok(response.map(|json| Full::new(responses.charge_until_dropped(json))))
-    })
+/// Why the line and the headers of a request could not be read.
+fn explain(failure: &hyper::Error, read_timeout: Duration) -> Error {
+    if failure.is_timeout() {
+        let message = format!(
+            "the headers did not arrive within {read_timeout:?}: send them at once, and end them with an empty line"
+        );
+        Error::new(ErrorName::RequestTimeout, message)
+    } else if failure.is_parse_too_large() {
+        let message = format!(
+            "a request may have 100 headers, and with its URL they may take {} KiB: send fewer or shorter ones",
+            CONNECTION_BYTES / 1024
+        );
+        Error::new(ErrorName::TooLarge, message)
+    } else {
+        let message = format!(
+            "this is not valid HTTP/1.1 ({failure}). In a URL, percent-encode spaces and characters such as > and \""
+        );
+        Error::new(ErrorName::InvalidRequest, message)
+    }
+}
+
+/// Writes the last response of a connection that hyper has given up.
+async fn write_last(stream: &mut Stream, response: Response<Vec<u8>>) -> io::Result<()> {
+    let head = format!(
+        "HTTP/1.1 {}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+        response.status(),
+        response.body().len()
+    );
+    let bytes = [head.as_bytes(), response.body()].concat();
+    stream.write_all(&bytes).await?;
+    stream.shutdown().await
 }

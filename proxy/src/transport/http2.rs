@@ -14,8 +14,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use crate::transport::authority::AuthorityRewriter;
 use crate::transport::connection::Connection;
 use crate::transport::executor::run_with_calls;
-use crate::transport::peeked::Peeked;
-use crate::transport::{grpc, http1};
+use crate::transport::peeked::{Correction, Peeked};
+use crate::transport::{grpc, plain_http};
 use crate::wire::{HEALTH_SERVICE, SERVICE};
 
 /// HTTP/2's stream limit is this much higher than the proxy's call limit, so that excess calls get an error. At the
@@ -25,14 +25,14 @@ const SURPLUS_STREAMS: usize = 100;
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
     // Some SDKs send an `:authority` header that the HTTP/2 library would reject, so it is overwritten.
-    stream.rewriter = Some(AuthorityRewriter::new());
+    stream.correction = Correction::Authority(AuthorityRewriter::new());
     let service = service_fn(|request| {
         if is_grpc(&request) {
             grpc::serve(connection.clone(), request)
                 .map_ok(|response| response.map(Either::Left))
                 .left_future()
         } else {
-            http1::answer(connection.clone(), request)
+            plain_http::answer(connection.clone(), request)
                 .map_ok(|response| response.map(Either::Right))
                 .right_future()
         }

@@ -3,8 +3,10 @@
 //! A connection passes through these modules in order:
 //! - `accept` accepts it and applies the connection limit.
 //! - `proxy_protocol` reads the client's address from a load balancer's header.
+//! - `balancer_check` answers if it is a balancer's check.
 //! - `protocols` does the TLS handshake, and detects HTTP/2, HTTP/1.1 or RocketMQ's TCP protocol.
-//! - `http2` and `http1` serve the connection. Requests that are not gRPC calls go on to the crate's module `http`.
+//! - `http2` and `http1` serve the connection.
+//! - `plain_http` hands requests that are not gRPC calls to the crate's module `http`.
 //! - `grpc` routes each request to a messaging handler, or to the health service in `health`.
 //!
 //! Supporting modules:
@@ -16,6 +18,7 @@
 
 pub(crate) mod accept;
 mod authority;
+mod balancer_check;
 mod connection;
 pub(crate) mod executor;
 mod grpc;
@@ -25,6 +28,7 @@ mod http2;
 #[cfg(test)]
 mod mutation;
 mod peeked;
+mod plain_http;
 pub(crate) mod port;
 mod protocols;
 mod proxy_protocol;

@@ -1,4 +1,5 @@
-//! A connection whose first bytes were read in order to detect its protocol, and are read again.
+//! A connection whose first bytes were read in order to detect its protocol, and are read again. It also
+//! corrects what hyper has no setting for.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,8 +13,30 @@ use crate::transport::authority::AuthorityRewriter;
 pub(crate) struct Peeked {
     pub(super) first_bytes: Vec<u8>,
     pub(super) stream: Stream,
-    /// Set for HTTP/2. It changes the bytes as they are read.
-    pub(super) rewriter: Option<AuthorityRewriter>,
+    pub(super) correction: Correction,
+}
+
+pub(super) enum Correction {
+    None,
+    /// For HTTP/2. It changes the bytes as they are read.
+    Authority(AuthorityRewriter),
+    /// For HTTP/1.1. hyper itself answers a request that it cannot parse, without saying why. That answer is not sent.
+    WithholdEmptyRefusal,
+    /// The connection stays open for the answer that replaces hyper's.
+    RefusalWithheld,
+}
+
+impl Peeked {
+    /// Whether `bytes` are hyper's own refusal. Our answers all have a body, and JSON has no bare line breaks.
+    fn withholds(&mut self, bytes: &[u8]) -> bool {
+        let withholds = matches!(self.correction, Correction::WithholdEmptyRefusal)
+            && bytes.starts_with(b"HTTP/1.1 4")
+            && str::from_utf8(bytes).is_ok_and(|head| head.contains("\r\ncontent-length: 0\r\n"));
+        if withholds {
+            self.correction = Correction::RefusalWithheld;
+        }
+        withholds
+    }
 }
 
 impl AsyncRead for Peeked {
@@ -29,7 +52,7 @@ impl AsyncRead for Peeked {
             let len = self.first_bytes.len().min(buffer.remaining());
             buffer.put_slice(self.first_bytes.drain(..len).as_slice());
         }
-        if let Some(rewriter) = &mut self.rewriter {
+        if let Correction::Authority(rewriter) = &mut self.correction {
             rewriter.rewrite(&mut buffer.filled_mut()[already_filled..]);
         }
         Poll::Ready(Ok(()))
@@ -42,6 +65,9 @@ impl AsyncWrite for Peeked {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.withholds(bytes) {
+            return Poll::Ready(Ok(bytes.len()));
+        }
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -50,6 +76,11 @@ impl AsyncWrite for Peeked {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let [bytes] = parts
+            && self.withholds(bytes)
+        {
+            return Poll::Ready(Ok(bytes.len()));
+        }
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
@@ -62,6 +93,9 @@ impl AsyncWrite for Peeked {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if matches!(self.correction, Correction::RefusalWithheld) {
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use crate::gateway::relay;
 use crate::gateway::shared::ClientIdentity;
 use crate::transport::connection::Connection;
-use crate::transport::peeked::Peeked;
+use crate::transport::peeked::{Correction, Peeked};
 use crate::transport::port::ProxyState;
-use crate::transport::{http1, http2};
+use crate::transport::{balancer_check, http1, http2};
 use crate::wire::memory::CONNECTION_BYTES;
 
 /// A remoting frame begins with its 4-byte big-endian length, which is below 2^24, so its first byte is 0.
@@ -36,7 +36,7 @@ impl Protocol {
             [REMOTING_FIRST_BYTE] => Self::Remoting,
             // HTTP/2 begins with `PRI`, and HTTP/1.1 with a method, such as `POST`.
             b"PR" => Self::Http2,
-            [b'A'..=b'Z', ..] => Self::Http1,
+            [b'A'..=b'Z' | b'a'..=b'z', ..] => Self::Http1,
             // The HTTP/2 server reports what is none of the three.
             _ => Self::Http2,
         }
@@ -73,11 +73,17 @@ pub(super) async fn serve(
     }
 }
 
-/// Does the handshake, and reads the bytes that tell the protocol. `None` if the peer closes before sending them, as a
-/// load balancer's probe does.
+/// Does the handshake, and reads the bytes that tell the protocol. `None` for a load balancer's check, and if the peer
+/// closes before sending them.
 async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
-    if socket.peek(&mut [0]).await.unwrap_or(0) == 0 {
+    let mut start = [0; balancer_check::REQUEST_START.len()];
+    if socket.peek(&mut start).await.unwrap_or(0) == 0 {
+        return Ok(None);
+    }
+    if start == balancer_check::REQUEST_START {
+        // A balancer may give up at any moment, which is no news for the log.
+        let _ = balancer_check::answer(socket, &proxy.gateway.isolation).await;
         return Ok(None);
     }
     let mut stream = match &proxy.acceptor {
@@ -98,7 +104,7 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked
     Ok(Some(Peeked {
         first_bytes,
         stream,
-        rewriter: None,
+        correction: Correction::None,
     }))
 }
 

@@ -139,7 +139,7 @@ fn select(server: &str) -> Command {
     Command::request(SELECT_SERVER).with_ext(SERVER_FIELD, server)
 }
 
-fn route() -> Command {
+pub(crate) fn route() -> Command {
     Command::request(GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "T")
 }
 

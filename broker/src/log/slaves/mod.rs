@@ -395,6 +395,11 @@ impl Slaves {
         self.state.lock().gate.in_sync().set_slow(slow);
     }
 
+    /// How long a lease lasts in this set.
+    pub(crate) fn lease(&self) -> Duration {
+        self.state.lock().gate.lease
+    }
+
     /// Whether this is a master that needs a slave, and has a lease from none.
     pub(crate) fn is_isolated(&self) -> bool {
         self.state.lock().gate.is_isolated()

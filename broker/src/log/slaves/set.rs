@@ -52,7 +52,7 @@ pub(crate) struct ReplicationGate {
     /// `minInSyncReplicas`.
     min_in_sync_replicas: usize,
     /// How long each acknowledgement keeps its slave from becoming master.
-    lease: Duration,
+    pub(super) lease: Duration,
     /// When the lease from each slave expires, on the [`boot_time`] clock, by `brokerId`.
     leases: HashMap<i64, Duration>,
     /// The offset up to which consumers may read; `None`: no limit.

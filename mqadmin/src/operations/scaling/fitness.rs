@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::filters::AttachmentEntry;
 use minimq_protocol::internal::catalog::sets::MembershipReport;
+use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, address_conflict};
 
 use super::session::Session;
 use crate::failure::Failure;
+use crate::queries::brokers;
 
 pub(super) struct SetCapabilities {
     set: String,
@@ -17,6 +19,8 @@ pub(super) struct SetCapabilities {
     max_retention_hours: Option<i64>,
     /// The topics with filters that the set cannot run.
     unfilterable_topics: BTreeSet<String>,
+    /// Where classic clients reach the set's gateways.
+    advertised: Option<String>,
 }
 
 impl SetCapabilities {
@@ -40,7 +44,11 @@ impl SetCapabilities {
                     .extend(entry.into_attachment(&name).map(|attached| attached.topic));
             }
         }
+        let mut config = brokers::config(session.cx, master_addr).await?;
         Ok(Self {
+            advertised: config
+                .remove(ACCESS_ADDRESS)
+                .filter(|address| !address.is_empty()),
             set: set.to_owned(),
             max_retention_hours,
             unfilterable_topics,
@@ -60,6 +68,13 @@ impl SetCapabilities {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Fails if the classic clients of `other` would lose the route of a topic that this set gets too.
+    pub(super) fn check_address(&self, other: &Self) -> Result<(), Failure> {
+        let (address, other_address) = (self.advertised.as_deref(), other.advertised.as_deref());
+        address_conflict(&self.set, address, &other.set, other_address)
+            .map_or(Ok(()), |conflict| Err(Failure::Refused(conflict)))
     }
 
     pub(super) fn check_filters(&self, topic: &str) -> Result<(), Failure> {

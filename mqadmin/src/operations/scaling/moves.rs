@@ -383,6 +383,12 @@ impl Session<'_> {
                 if topic_move.grows_at(set) {
                     by_set[set].check_filters(&topic_move.topic)?;
                 }
+                // `sets` begins with the old sets, so they are all in `by_set`.
+                if !topic_move.base_entry.sets.contains_key(set) {
+                    for other in by_set.values() {
+                        by_set[set].check_address(other)?;
+                    }
+                }
             }
         }
         Ok(())

@@ -1,0 +1,28 @@
+//! Answers `GET /servingz`, by which a TCP balancer learns whether to keep clients at this port.
+//!
+//! `/readyz` would not do: it also fails while a node stops in good order or has a full disk, and the balancer would
+//! cut off clients that are being served. The check is answered without TLS and beyond the connection limit, so that it
+//! works with any settings. It reveals one bit.
+
+use std::io;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::isolation::Isolation;
+
+/// A check comes in one packet, so its start can be recognised without waiting for more.
+pub(super) const REQUEST_START: &[u8] = b"GET /servingz ";
+const MAX_REQUEST_BYTES: usize = 1024;
+
+pub(super) async fn answer(mut socket: TcpStream, isolation: &Isolation) -> io::Result<()> {
+    // Closing a socket with unread bytes would reset it.
+    let _ = socket.read(&mut vec![0; MAX_REQUEST_BYTES]).await?;
+    let status = if isolation.is_cut_off() {
+        "503 Cut off from the cluster"
+    } else {
+        "200 OK"
+    };
+    let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+    socket.write_all(response.as_bytes()).await
+}
