@@ -1,11 +1,13 @@
 """Three default nodes behind the shipped HAProxy or behind `mqproxy`, and clients that know only its address."""
 
 import contextlib
+import csv
 import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import StrEnum
 from pathlib import Path
+from typing import NamedTuple
 
 from clusters import NAME_SERVERS, ROOT, STOCK_CLIENTS, TARGET, ElectedSet, keys, sdk_client, stock_client
 from machines import CLIENTS, MACHINES, Machines, address, wait_until
@@ -24,11 +26,20 @@ class Gateway(StrEnum):
     SEPARATE = "separate"
 
 
+class Server(NamedTuple):
+    """A node as HAProxy sees it."""
+
+    address: str
+    is_up: bool
+
+
 class BalancedNodes(Nodes, ElectedSet):
     def __init__(self, machines: Machines, programs: Path, gateway: Gateway) -> None:
         super().__init__(machines, programs)
         self.gateway, self.control_socket = gateway, machines.folder / "haproxy.socket"
         self.options = ["--advertise", ADDRESS]
+        if gateway != Gateway.SEPARATE:
+            self.options += ["--set", f"grpcProxyProtocolFrom={address(CLIENTS)}"]
         self.trusted_by_clients = self.authorities
         self.start(can_delay_syncs=False)
         if gateway == Gateway.SEPARATE:
@@ -47,14 +58,15 @@ class BalancedNodes(Nodes, ElectedSet):
         self.machines.start(CLIENTS, "proxy", self.programs / "mqproxy", *keys(bindAddress=address(CLIENTS), namesrvAddr=NAME_SERVERS, **tls))
         wait_until("the proxy", lambda: "startup" in self.machines.output(CLIENTS, "proxy").read_text())
 
-    def start_balancer(self) -> None:
+    def start_balancer(self, edit: Callable[[str], str] = str) -> None:
         subprocess.run(["nft", "-f", ROOT / "conf/haproxy/resets.nft"], check=True)
         # Within the usual limit of 1024 open files.
         text = (ROOT / "conf/haproxy/haproxy.cfg").read_text().replace("maxconn 4000", "maxconn 400")
         for machine in MACHINES:
             text = text.replace(f"mq{machine}:", f"{address(machine)}:")
         configuration = self.machines.folder / "haproxy.cfg"
-        configuration.write_text(f"{text}global\n    stats socket {self.control_socket} level admin\n")
+        configuration.write_text(f"{edit(text)}global\n    stats socket {self.control_socket} level admin\n")
+        self.control_socket.unlink(missing_ok=True)
         self.machines.start(CLIENTS, "haproxy", TARGET / "balancers/usr/sbin/haproxy", "-db", "-f", configuration)
         wait_until("the balancer", self.control_socket.exists)
 
@@ -63,11 +75,18 @@ class BalancedNodes(Nodes, ElectedSet):
         if self.gateway == Gateway.SEPARATE:
             return
         for machine in MACHINES:
-            with socket.socket(socket.AF_UNIX) as control:
-                control.connect(str(self.control_socket))
-                control.sendall(f"set server minimq/mq{machine} state {'ready' if machine in chosen else 'drain'}\n".encode())
-                if error := control.recv(1024).strip():
-                    raise RuntimeError(f"HAProxy: {error.decode()}")
+            if error := self.ask_balancer(f"set server minimq/mq{machine} state {'ready' if machine in chosen else 'drain'}").strip():
+                raise RuntimeError(f"HAProxy: {error}")
+
+    def ask_balancer(self, line: str) -> str:
+        with socket.socket(socket.AF_UNIX) as control:
+            control.connect(str(self.control_socket))
+            control.sendall(f"{line}\n".encode())
+            return control.makefile().read()
+
+    def server(self, machine: int) -> Server:
+        row = next(row for row in csv.DictReader(self.ask_balancer("show stat").splitlines()) if row["svname"] == f"mq{machine}")
+        return Server(row["addr"].split(":")[0], row["status"] == "UP" and row["check_status"].endswith("L7OK"))
 
     @contextlib.contextmanager
     def steering_clients(self, victim: int) -> Iterator[None]:

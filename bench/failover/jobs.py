@@ -25,8 +25,9 @@ PATIENCE_SECONDS = 120
 
 
 class Client:
-    def __init__(self, authorities: Path, account: str = f"workers:{PASSWORD}") -> None:
-        self.connection = HTTPSConnection(ADDRESS, timeout=40, context=ssl.create_default_context(cafile=authorities))
+    def __init__(self, authorities: Path, account: str = f"workers:{PASSWORD}", source: str = "") -> None:
+        context = ssl.create_default_context(cafile=authorities)
+        self.connection = HTTPSConnection(ADDRESS, timeout=40, source_address=(source, 0), context=context)
         self.headers = {"Authorization": f"Basic {base64.b64encode(account.encode()).decode()}"}
 
     def post(self, path: str, body: str = "") -> tuple[int, Any]:
