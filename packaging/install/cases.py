@@ -110,6 +110,14 @@ def console_page(address: str, path: str) -> str:
     return connection.getresponse().read().decode()
 
 
+def post(address: str, path: str, body: str = "") -> Any:
+    connection = HTTPConnection(address, timeout=30)
+    connection.request("POST", f"/v1/topics/{path}", body)
+    answer = connection.getresponse()
+    assert answer.status == 200, answer.read()
+    return json.load(answer)
+
+
 class Cases:
     def __init__(self, engine: Engine, stock: bool) -> None:
         self.engine, self.home, self.stock = engine, engine.home, stock
@@ -181,11 +189,16 @@ class Cases:
         self.send(address, "in-the-volume")
         for line in checks:
             run("sh", "-c", f"{self.home}/libexec/{line}")
+        assert [message["body"] for message in post(address, "Orders/groups/billing/receive")["messages"]] == ["in-the-volume"]
+        post(address, "Orders/messages", "over-http")
+        assert says(first.container.log, "name the address at which they reach it")
         first.stop()
 
         additions = re.findall(r"\| `(-[ep] .*?)` \|", (ROOT / "docs/start/install.md").read_text())
-        second = DockerRun(self.engine, " ".join([start, *additions]), self.tag)
-        self.read(address, "in-the-volume")
+        second = DockerRun(self.engine, " ".join([start, *additions, "-e MINIMQ_CLEANFILEFORCIBLYENABLE=true"]), self.tag)
+        self.read(address, "in-the-volume", "over-http")
+        assert says(second.container.log, f"that ask there will connect to {address}")
+        assert re.search(r"cleanFileForciblyEnable *= *true", self.admin(address, "getBrokerConfig -c DefaultCluster"))
         assert address in stock_route(address, "Orders")
         self.serves(address, address)
         until("the console shows the topic", lambda: "Orders" in console_page(second.address(9877), "/topics"))
@@ -222,6 +235,7 @@ class Cases:
                 assert (address, outer) == ("127.0.0.1", inner)
                 ports.append(host.publish(int(outer)))
         self.serves(LOCAL, "127.0.0.1:8081")
+        until("the proxy warns", partial(says, self.engine.folder / "compose-proxy.log", "0.0.0.0:8081 can administer the cluster"))
         assert "127.0.0.1:10920" in self.admin(LOCAL, "filterList")
         self.admin(LOCAL, "clusterDiagnose --check --stuck 1")
         for process in reversed(processes):

@@ -189,7 +189,7 @@ class Engine:
             "Env": [rest for word, rest in lines if word == "ENV"],
             "User": last["USER"],
             "Volumes": {rest: {} for word, rest in lines if word == "VOLUME"},
-            "Cmd": json.loads(last["CMD"]),
+            "Cmd": json.loads(last["CMD"].replace("/image.conf", str(self.home / "container/image.conf"))),
             "Healthcheck": {"Test": ["CMD", *json.loads(last["HEALTHCHECK"].split(" CMD ")[1])]},
         }
 
