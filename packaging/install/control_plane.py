@@ -13,7 +13,7 @@ from engine import HUB, run, until
 
 PORT = 6443
 ETCD = "http://127.0.0.1:2379"
-CONTROLLERS = "statefulset,disruption,job,garbagecollector,pvc-protection,serviceaccount"
+CONTROLLERS = "statefulset,disruption,job,garbagecollector,pvc-protection,serviceaccount,resourcequota"
 
 
 class ApiError(OSError):

@@ -6,6 +6,7 @@ import re
 import threading
 import time
 from contextlib import suppress
+from http.client import HTTPException
 from typing import Any
 
 from control_plane import ApiError, ControlPlane
@@ -23,14 +24,21 @@ class Pod:
         self.ipv6 = self.host.add_ipv6()
         self.first_ready_at: float | None = None
         self.stopped_at: float | None = None
-        self.reported_phase, self.is_reported_ready = "Pending", False
+        self.is_deleted = False
+        self.reported_phase, self.is_reported_ready, self.is_ready = "Pending", False, False
         if "subdomain" in self.spec:
             kubelet.engine.name(f"{self.name}.{self.spec['subdomain']}", self.host.ip)
         volumes = {volume["name"]: self.provide(volume) for volume in self.spec["volumes"]}
         mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in self.container["volumeMounts"]}
+        self.data = kubelet.engine.folder / "volumes" / mounts["/data"]
         command = [self.expand(word, mounts) for word in self.container["command"]]
+        if kubelet.has_small_disks:
+            # Under its bare name, the engine would tell the node not to mind how full its disk is.
+            command[0] = str(kubelet.engine.home / "libexec" / command[0])
         container = Container(kubelet.engine, self.name, self.host, mounts["/data"], {})
         self.process = None if self.container["image"] == MISSING_IMAGE else container.start(command)
+        if self.process and "readinessProbe" in self.container:
+            threading.Thread(target=self.probe, daemon=True).start()
 
     def provide(self, volume: Any) -> str:
         """Returns the name of the engine's volume. A claim that is made again gets an empty one."""
@@ -41,6 +49,8 @@ class Pod:
         folder = self.kubelet.engine.folder / "volumes" / str(source["metadata"]["uid"])
         if not folder.exists():
             folder.mkdir(parents=True)
+            if self.kubelet.has_small_disks and "secret" not in volume:
+                run("mount", "-t", "tmpfs", "-o", "size=512m", "tmpfs", folder)
             for name, content in source.get("data", {}).items():
                 (folder / name).write_bytes(base64.b64decode(content))
         return folder.name
@@ -58,13 +68,20 @@ class Pod:
             return "Running"
         return "Failed" if self.process.returncode else "Succeeded"
 
-    def is_ready(self) -> bool:
-        with suppress(AssertionError, OSError):
-            return "readinessProbe" in self.container and passes(self.container, "readinessProbe", self.ipv6)
-        return False
+    def probe(self) -> None:
+        probe, failures = self.container["readinessProbe"], 0
+        while self.process and self.process.poll() is None:
+            due = time.monotonic() + probe["periodSeconds"]
+            try:
+                self.is_ready, failures = passes(self.container, "readinessProbe", self.ipv6), 0
+            except (AssertionError, OSError, HTTPException):
+                failures += 1
+                self.is_ready &= failures < probe["failureThreshold"]
+            time.sleep(max(0, due - time.monotonic()))
+        self.is_ready = False
 
     def report(self) -> None:
-        phase, is_ready = self.phase(), self.is_ready()
+        phase, is_ready = self.phase(), self.is_ready
         if (phase, is_ready) != (self.reported_phase, self.is_reported_ready):
             now = time.time()
             condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": time.strftime("%FT%TZ", time.gmtime(now))}
@@ -80,11 +97,12 @@ class Pod:
                 self.process.terminate()
         if not self.process or self.process.poll() is not None:
             self.kubelet.call("DELETE", f"pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}})
+            self.is_deleted = True
 
 
 class Kubelet:
-    def __init__(self, engine: Engine, plane: ControlPlane, namespace: str) -> None:
-        self.engine, self.plane, self.namespace = engine, plane, namespace
+    def __init__(self, engine: Engine, plane: ControlPlane, namespace: str, has_small_disks: bool = False) -> None:
+        self.engine, self.plane, self.namespace, self.has_small_disks = engine, plane, namespace, has_small_disks
         # The latest pod of each name.
         self.pods: dict[str, Pod] = {}
         # The names of pods that no host takes.
@@ -117,6 +135,23 @@ class Kubelet:
         else:
             self.pods[name].report()
 
+    def targets(self) -> list[object]:
+        """What Prometheus discovers with the role `pod`."""
+        return [
+            {
+                "targets": [f"{pod.host.ip}:{port['containerPort']}"],
+                "labels": {
+                    "__meta_kubernetes_pod_name": pod.name,
+                    "__meta_kubernetes_pod_phase": pod.reported_phase,
+                    "__meta_kubernetes_pod_label_app": pod.metadata["labels"].get("app", ""),
+                    "__meta_kubernetes_pod_container_port_name": port["name"],
+                },
+            }
+            for pod in list(self.pods.values())
+            if not pod.is_deleted
+            for port in pod.container.get("ports", [])
+        ]
+
     def serve(self, service: str) -> None:
         """Passes each connection to the Service's port at the hub on to a ready pod."""
         spec = self.call("GET", f"services/{service}")["spec"]
@@ -124,7 +159,8 @@ class Kubelet:
 
         def endpoint() -> tuple[str, int]:
             selected = [pod for pod in list(self.pods.values()) if spec["selector"].items() <= pod.metadata["labels"].items()]
-            ready = [pod for pod in selected if pod.is_reported_ready and not pod.stopped_at]
+            takes_all = self.call("GET", f"services/{service}")["spec"].get("publishNotReadyAddresses")
+            ready = [pod for pod in selected if takes_all or (pod.is_reported_ready and not pod.stopped_at)]
             if not ready:
                 raise ConnectionRefusedError
             return random.choice(ready).host.ip, port["targetPort"]

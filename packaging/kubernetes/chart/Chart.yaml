@@ -4,3 +4,6 @@ description: Nodes of mini-MQ, with one address for all clients and an hourly ba
 version: 0.1.7
 appVersion: 0.1.7
 kubeVersion: ">=1.30.0-0"
+annotations:
+  # The default of image.repository. In values.yaml, Helm would warn about one of the two forms of `image`.
+  repository: minimq

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: minimq-backup
-  annotations: { helm.sh/resource-policy: keep }
+  annotations: {"helm.sh/resource-policy":"keep"}
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -25,10 +25,11 @@ spec:
           # The variables of Services begin with MINIMQ_, as those of broker keys do.
           enableServiceLinks: false
           securityContext:
-            runAsNonRoot: true
             fsGroup: 10001
             fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: { type: RuntimeDefault }
+            runAsNonRoot: true
+            seccompProfile:
+              type: RuntimeDefault
           restartPolicy: Never
           containers:
             - name: backup
@@ -36,10 +37,14 @@ spec:
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
+                capabilities:
+                  drop:
+                  - ALL
                 readOnlyRootFilesystem: true
-                capabilities: { drop: [ALL] }
               resources:
-                requests: { cpu: 100m, memory: 256Mi }
+                requests:
+                  cpu: 100m
+                  memory: 256Mi
               command:
                 - mqadmin
                 - backup

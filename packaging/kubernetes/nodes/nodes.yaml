@@ -53,25 +53,33 @@ spec:
       # The variables of Services begin with MINIMQ_, as those of broker keys do.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      terminationGracePeriodSeconds: 90
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: { app: minimq }
+          - labelSelector:
+              matchLabels:
+                app: minimq
+            topologyKey: kubernetes.io/hostname
+      terminationGracePeriodSeconds: 90
       containers:
         - name: node
           image: minimq:0.1.7
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+          resources:
+            requests:
+              cpu: 500m
+              memory: 1Gi
           command:
             - minimq
             - node
@@ -90,27 +98,27 @@ spec:
             - { name: remoting, containerPort: 10911 }
             - { name: grpc, containerPort: 8081 }
             - { name: metrics, containerPort: 5557 }
+            - { name: metrics-namesrv, containerPort: 5558 }
+            - { name: metrics-filter, containerPort: 5559 }
           # Services and balancers stop sending new connections meanwhile.
           lifecycle:
             preStop: { sleep: { seconds: 10 } }
           # A node listens only when DNS has its name, which can take a minute.
           startupProbe:
             httpGet: { path: /healthz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
-            periodSeconds: 2
             failureThreshold: 150
+            periodSeconds: 2
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: { path: /healthz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
             failureThreshold: 6
+            timeoutSeconds: 5
+          # A frozen node fails this within 5 s, which leaves the Services 3 s to drop it.
           readinessProbe:
             httpGet: { path: /readyz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
-            periodSeconds: 5
-          resources:
-            requests:
-              cpu: 500m
-              memory: 1Gi
+            failureThreshold: 2
+            periodSeconds: 1
+            timeoutSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: key, mountPath: /etc/minimq, readOnly: true }
@@ -118,7 +126,9 @@ spec:
         - name: key
           secret: { secretName: minimq-key, defaultMode: 0440 }
   volumeClaimTemplates:
-    - metadata: { name: data }
+    # Kubernetes refuses any change here, so the common labels stay out.
+    - metadata:
+        name: data
       spec:
         accessModes: [ReadWriteOnce]
         resources:

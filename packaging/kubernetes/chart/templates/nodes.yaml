@@ -1,10 +1,13 @@
 {{- if not .Values.restore.from }}
-{{- $name := .Release.Name }}
+{{- $name := include "minimq.name" . }}
+{{- $selector := dict "matchLabels" (dict "app" $name) }}
+{{- $apart := dict "requiredDuringSchedulingIgnoredDuringExecution" (list (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector)) }}
+{{- $affinity := include "minimq.overlay" (list (dict "podAntiAffinity" $apart) .Values.affinity) | fromYaml }}
+{{- $pod := set (deepCopy .Values) "affinity" $affinity }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "minimq.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 spec:
   clusterIP: None
   # No node is ready before it has reached the others by their names.
@@ -18,18 +21,16 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-grpc
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "minimq.metadata" (dict "root" $ "name" (print $name "-grpc") "annotations" (.Values.service).annotations) | nindent 2 }}
 spec:
-  selector: { app: {{ $name }} }
+  {{- include "minimq.clientsReach" . | nindent 2 }}
   ports:
     - { name: grpc, port: 8081, appProtocol: tcp }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "minimq.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.nodes }}
@@ -42,19 +43,22 @@ spec:
     matchLabels: { app: {{ $name }} }
   template:
     metadata:
-      labels: { app: {{ $name }} }
+      {{- include "minimq.podMetadata" (dict "root" $ "pod" $pod "component" "node" "app" $name) | nindent 6 }}
     spec:
-      {{- include "minimq.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 90
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: { app: {{ $name }} }
+      {{- include "minimq.pod" (dict "root" $ "pod" $pod) | nindent 6 }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 90 | int }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{- include "minimq.overlay" (list (dict "labelSelector" $selector) .) | nindent 10 }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
         - name: node
-          {{- include "minimq.container" . | nindent 10 }}
+          {{- include "minimq.container" (dict "root" $ "pod" $pod) | nindent 10 }}
           command:
             - minimq
             - node
@@ -84,55 +88,62 @@ spec:
             {{- end }}
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            {{- include "minimq.items" .Values.extraEnv | nindent 12 }}
           ports:
             - { name: namesrv, containerPort: 9876 }
             - { name: remoting, containerPort: 10911 }
             - { name: grpc, containerPort: 8081 }
-            - { name: metrics, containerPort: 5557 }
+            {{- range include "minimq.metrics" . | fromYamlArray }}
+            - { name: {{ .name }}, containerPort: {{ .port }} }
+            {{- end }}
           # Services and balancers stop sending new connections meanwhile.
           lifecycle:
             preStop: { sleep: { seconds: 10 } }
           # A node listens only when DNS has its name, which can take a minute.
           startupProbe:
             httpGet: { path: /healthz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
-            periodSeconds: 2
-            failureThreshold: 150
+            {{- include "minimq.overlay" (list (dict "timeoutSeconds" 5 "periodSeconds" 2 "failureThreshold" 150) .Values.startupProbe) | nindent 12 }}
           livenessProbe:
             httpGet: { path: /healthz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
-            failureThreshold: 6
+            {{- include "minimq.overlay" (list (dict "timeoutSeconds" 5 "failureThreshold" 6) .Values.livenessProbe) | nindent 12 }}
+          # A frozen node fails this within 5 s, which leaves the Services 3 s to drop it.
           readinessProbe:
             httpGet: { path: /readyz, port: metrics, scheme: HTTPS }
-            timeoutSeconds: 5
-            periodSeconds: 5
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- include "minimq.overlay" (list (dict "timeoutSeconds" 2 "periodSeconds" 1 "failureThreshold" 2) .Values.readinessProbe) | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: key, mountPath: /etc/minimq, readOnly: true }
             {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /etc/minimq-tls, readOnly: true }
             {{- end }}
+            {{- include "minimq.items" .Values.extraVolumeMounts | nindent 12 }}
+        {{- include "minimq.items" .Values.extraContainers | nindent 8 }}
       volumes:
         - name: key
-          secret: { secretName: {{ $name }}-key, defaultMode: 0440 }
+          secret: { secretName: {{ .Values.keySecret | default (print $name "-key") }}, defaultMode: 0440 }
         {{- with .Values.tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         {{- end }}
+        {{- include "minimq.items" .Values.extraVolumes | nindent 8 }}
   volumeClaimTemplates:
-    - metadata: { name: data }
+    # Kubernetes refuses any change here, so the common labels stay out.
+    - metadata:
+        name: data
+        {{- include "minimq.tags" (dict "labels" (list .Values.storage.labels) "annotations" (list .Values.storage.annotations)) | nindent 8 }}
       spec:
         {{- include "minimq.claim" .Values.storage | nindent 8 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "minimq.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 spec:
   maxUnavailable: 1
+  {{- if eq (int .Values.nodes) 1 }}
+  # Otherwise neither `roll` nor a drain could evict a lone node that is not ready.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels: { app: {{ $name }} }
 {{- end }}

@@ -1,19 +1,24 @@
 {{- with .Values.outside }}
 {{- if .address }}
+{{- $name := include "minimq.name" $ }}
 {{- $port := splitList ":" .address | last }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-outside
-  namespace: {{ quote $.Release.Namespace }}
-  annotations: {{ toJson .annotations }}
+  {{- include "minimq.metadata" (dict "root" $ "name" (print $name "-outside") "annotations" .annotations) | nindent 2 }}
 spec:
   type: {{ .type }}
-  {{- if eq .type "LoadBalancer" }}
-  # Nodes then see their clients' addresses.
-  externalTrafficPolicy: Local
+  {{- if or .externalTrafficPolicy (eq .type "LoadBalancer") }}
+  # With Local, nodes see their clients' addresses.
+  externalTrafficPolicy: {{ .externalTrafficPolicy | default "Local" }}
   {{- end }}
-  selector: { app: {{ $.Release.Name }} }
+  {{- with .loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  {{- with .loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
+  {{- include "minimq.clientsReach" $ | nindent 2 }}
   ports:
     - name: tcp
       port: {{ $port }}

@@ -1,30 +1,31 @@
 {{- if .Values.restore.from }}
-{{- $name := .Release.Name }}
+{{- $name := include "minimq.name" . }}
+{{- $pod := include "minimq.jobValues" . | fromYaml }}
+{{- $labels := merge (dict "app" $name) (.Values.storage.labels | default dict) }}
+{{- $annotations := merge (dict "helm.sh/resource-policy" "keep") (.Values.storage.annotations | default dict) }}
 # The StatefulSet finds this claim by its name.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-{{ $name }}-0
-  namespace: {{ quote .Release.Namespace }}
-  labels: { app: {{ $name }} }
-  annotations: { helm.sh/resource-policy: keep }
+  {{- include "minimq.metadata" (dict "root" $ "name" (printf "data-%s-0" $name) "labels" $labels "annotations" $annotations) | nindent 2 }}
 spec:
   {{- include "minimq.claim" .Values.storage | nindent 2 }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-restore
-  namespace: {{ quote .Release.Namespace }}
+  {{- include "minimq.metadata" (dict "root" $ "name" (print $name "-restore") "component" "restore") | nindent 2 }}
 spec:
   backoffLimit: 0
   template:
+    metadata:
+      {{- include "minimq.podMetadata" (dict "root" $ "pod" $pod "component" "restore") | nindent 6 }}
     spec:
-      {{- include "minimq.pod" . | nindent 6 }}
+      {{- include "minimq.pod" (dict "root" $ "pod" $pod) | nindent 6 }}
       restartPolicy: Never
       containers:
         - name: restore
-          {{- include "minimq.jobContainer" . | nindent 10 }}
+          {{- include "minimq.jobContainer" (dict "root" $ "pod" $pod) | nindent 10 }}
           command:
             - mqadmin
             - restore
@@ -36,11 +37,10 @@ spec:
             - {{ printf "--until=%s" . | quote }}
             {{- end }}
           volumeMounts:
-            - { name: backups, mountPath: /data }
-            - { name: account, mountPath: /etc/minimq, readOnly: true }
+            {{- include "minimq.jobMounts" $pod | nindent 12 }}
             - { name: node, mountPath: /node }
       volumes:
-        {{- include "minimq.jobVolumes" (dict "name" $name "location" .Values.restore.from) | nindent 8 }}
+        {{- include "minimq.jobVolumes" (dict "root" $ "pod" $pod "location" .Values.restore.from) | nindent 8 }}
         - name: node
           persistentVolumeClaim: { claimName: data-{{ $name }}-0 }
 {{- end }}
