@@ -1,4 +1,4 @@
-"""Three machines in network namespaces, on a bridge with no way out. The clients are on the bridge's own address."""
+"""Machines in network namespaces, on a bridge with no way out. The clients are on the bridge's own address."""
 
 import contextlib
 import os
@@ -32,7 +32,7 @@ def wait_until(what: str, holds: Callable[[], object]) -> None:
 class Machines:
     """This process must have a network namespace of its own."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, machines: tuple[int, ...] = MACHINES) -> None:
         self.folder = folder
         self.running: dict[tuple[int, str], subprocess.Popen[bytes]] = {}
         self.commands: dict[tuple[int, str], list[str]] = {}
@@ -41,7 +41,7 @@ class Machines:
         # Without an address of its own, a bridge takes that of a port.
         ip("link add hub address 02:00:00:00:00:64 up type bridge")
         ip(f"address add {address(CLIENTS)}/24 dev hub")
-        for machine in MACHINES:
+        for machine in machines:
             holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             assert holder.stdout and holder.stdout.readline()
             self.holders[machine] = holder
