@@ -101,7 +101,7 @@ jobs:
       - name: Publish the chart
         run: |
           chart=minimq-$VERSION-linux-amd64/kubernetes/chart
-          sed -i "s|^image: .*|image: $REGISTRY/minimq:$VERSION|" "$chart/values.yaml"
+          sed -i "s|^  repository: .*|  repository: $REGISTRY/minimq|" "$chart/Chart.yaml"
           helm package "$chart"
           helm push "minimq-$VERSION.tgz" "oci://$REGISTRY/charts"
 
