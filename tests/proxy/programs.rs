@@ -26,6 +26,10 @@ pub(super) async fn secure(
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
+    #[allow(
+        deprecated,
+        reason = "rustls 0.23.48 deprecates the builder that chooses ring"
+    )]
     let mut config = rustls::ClientConfig::builder()
         .with_root_certificates(roots)
         .with_no_client_auth();

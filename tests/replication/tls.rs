@@ -38,6 +38,10 @@ fn make_certificates(folder: &Path) -> Arc<rustls::ClientConfig> {
     }
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.der().clone()).unwrap();
+    #[allow(
+        deprecated,
+        reason = "rustls 0.23.48 deprecates the builder that chooses ring"
+    )]
     let browser = rustls::ClientConfig::builder().with_root_certificates(roots);
     Arc::new(browser.with_no_client_auth())
 }
