@@ -157,7 +157,7 @@ mod role {
             match *self {}
         }
 
-        pub(crate) fn set_cut_off(&self, _: bool) {}
+        pub(crate) fn dismiss_clients(&self, _: bool) {}
 
         pub(crate) async fn stop(self) {}
 

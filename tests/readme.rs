@@ -601,11 +601,12 @@ fn the_table_of_contents_lists_every_page_of_the_manual() {
 
 #[test]
 fn the_units_name_programs_and_files_that_exist() {
-    // `packaging/install/check nodes` runs the commands of these.
+    // `packaging/install/check` runs the commands of these.
     let of_nodes = [
         "minimq-node.service",
         "minimq-backup.service",
         "minimq-backup.timer",
+        "minimq-standby.service",
     ];
     let units = std::fs::read_dir(root().join("conf/systemd"))
         .unwrap()

@@ -608,7 +608,7 @@ fn a_proxy_prints_the_line_that_scripts_wait_for() {
 fn the_shipped_files_delete_nothing_before_its_time() {
     for text in [
         include_str!("../conf/broker.conf"),
-        include_str!("../packaging/container/Dockerfile"),
+        include_str!("../packaging/container/image.conf"),
         include_str!("../packaging/container/compose.yaml"),
         include_str!("../packaging/kubernetes/broker.yaml"),
     ] {

@@ -51,10 +51,16 @@ pub fn restore_archive(
     let restored = broker
         .replication
         .maintain_journal()
+        .and_then(|()| broker.catalog.drop_fence_if_restored())
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
         // Messages from a backup may have been stored under a longer retention time, which they should keep. Record
         // that now, because the next start can no longer tell that the store comes from a backup.
-        .and_then(|()| broker.log.write_expiry_edits());
+        .and_then(|()| broker.log.write_expiry_edits())
+        // Nor can it tell that running consumers may have read messages which this store lacks.
+        .and_then(|()| {
+            broker.positions.record_fork();
+            broker.replication.maintain_journal()
+        });
     // Save the metadata tables to their files and close the store, even after a failure.
     broker.log.export_all();
     let closed = broker.store.close();

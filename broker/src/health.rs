@@ -63,6 +63,7 @@ impl Broker {
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
+        problems.add(NotReady, Kind::Catalog, self.log.fence_notice());
         let fault = self.replication.machine_fault();
         problems.extend(fault.map(|fault| self.replication.describe_fault(fault)));
         // Add the problems of the all-in-one `minimq node` process, if this broker runs in one.
@@ -119,6 +120,10 @@ impl Broker {
     fn check_nonessential_parts(&self, problems: &mut ProblemList) {
         // Warnings about records that recovery found missing at the start or the end of the log.
         let losses = log_losses(&self.store);
+        let mut archive_failure = self.archiver.problem();
+        if self.archiver.only_reads_without_harm() {
+            problems.add(Warning, Kind::Archive, archive_failure.take());
+        }
         let unreadable_part = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
             // Only consumers of the corrupt records are blocked.
@@ -127,10 +132,11 @@ impl Broker {
             (Kind::Access, self.replication.unsaved_users_problem()),
             (Kind::Catalog, self.catalog.warning()),
             // All members share the archive. If its outage made them unready, it would stop every topic.
-            (Kind::Archive, self.archiver.problem()),
+            (Kind::Archive, archive_failure),
             (Kind::Archive, self.archiver.corruption_problem()),
             (Kind::Archive, self.archive_reads.failure()),
             (Kind::Retention, self.retention.problem()),
+            (Kind::Standby, self.log.standby_problem()),
             (Kind::Offsets, self.positions.new_sets.problem()),
             // A deployment may start a filter server only once its broker is ready, so readiness must not depend on it.
             (Kind::Filters, self.filters.problem()),

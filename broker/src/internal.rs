@@ -71,6 +71,8 @@ pub struct Membership {
     pub is_in_sync: bool,
     /// The broker hears from its master, or from the slaves that it needs.
     pub is_in_touch: bool,
+    /// The site is closed for producers and consumers.
+    pub is_fenced: bool,
     /// The broker has detected a problem with its disk or its network.
     pub has_machine_fault: bool,
     /// The number of members that the name servers count as in sync.
@@ -86,7 +88,7 @@ pub struct Membership {
 }
 
 /// The key `remotingAccessAddr`.
-pub fn access_address(config: &crate::BrokerConfig) -> Option<String> {
+pub fn access_address(config: &BrokerConfig) -> Option<String> {
     Some(config.server.access_address.as_ref()?.as_str().to_owned())
 }
 
@@ -102,6 +104,7 @@ pub fn membership(running: &Running) -> Membership {
         has_role: broker.role.is_known() && broker.role.epoch() > 0,
         is_master: !config.is_slave(),
         is_in_sync: in_sync.contains(&broker.identity.id),
+        is_fenced: broker.log.catch_up.is_fenced(),
         is_in_touch: broker.replication.is_in_touch(),
         has_machine_fault: broker.replication.machine_fault().is_some(),
         in_sync_count: in_sync.len(),

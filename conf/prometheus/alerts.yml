@@ -158,6 +158,14 @@ groups:
         annotations:
           summary: "No backup of {{ $labels.node_id }} has succeeded for hours; read the log of the job that runs mqadmin backup"
 
+      # The lag keeps growing if the standby has stopped.
+      - alert: MinimqStandbyBehind
+        expr: max by (cluster, node_id) (minimq_standby_lag_seconds) > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby of {{ $labels.node_id }} is behind or has stopped; read the log of mqadmin standby follow"
+
       - alert: MinimqDamagedRecords
         expr: minimq_damaged_parts > 0
         labels: {severity: warning}

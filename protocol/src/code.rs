@@ -196,6 +196,7 @@ codes! {
         BEGIN_BACKUP = 31041, [Admin, Audited], "B, our own: the range of its log, and what a restore needs beside it.";
         READ_LOG = 31042, [Admin, ServedEarlyToSet], "B, our own: bytes of its log.";
         BACK_UP_USERS = 31043, [Admin, Audited], "B, our own: its file of users and policies, with the passwords.";
+        FOLLOW_LOG = 31044, [Admin], "B, our own: the confirmed range of its log, for a standby.";
         CHECK_ACCESS = 31050, [], "B, our own: whether a user may do something, and by which rule.";
         FORWARD_USER_CHANGE = 31051, [Audited, ServersOnly], "B, our own: a slave passes a client's change of users or policies to its master.";
         COPY_USERS = 31052, [Changes, Audited], "B, our own: creates or updates many users in one change.";

@@ -43,9 +43,11 @@ pub enum RefusalKind {
     ReadingLog,
     /// The account or the signature of a proxy's client is wrong, as opposed to a missing right.
     Unauthenticated,
+    /// The site is closed, because a second one takes over. Connect again, to the address that leads there.
+    Fenced,
 }
 
-const NAMES: [(RefusalKind, &str); 13] = [
+const NAMES: [(RefusalKind, &str); 14] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -59,6 +61,7 @@ const NAMES: [(RefusalKind, &str); 13] = [
     (RefusalKind::Quota, "quota"),
     (RefusalKind::ReadingLog, "readingLog"),
     (RefusalKind::Unauthenticated, "unauthenticated"),
+    (RefusalKind::Fenced, "fenced"),
 ];
 
 impl RefusalKind {

@@ -9,7 +9,7 @@
 //! | layer | what |
 //! |---|---|
 //! | `config`, `timings` | configuration keys, and fixed timeouts |
-//! | `isolation` | whether clients should move to another machine |
+//! | `dismissal` | whether clients should move to another machine |
 //! | `wire` | gRPC messages and status codes, their encoding, and memory limits |
 //! | `upstream` | the brokers of each topic, and the connections to them |
 //! | `sessions` | the state of each producer and consumer |
@@ -25,11 +25,11 @@
 mod calls;
 mod command_line;
 mod config;
+mod dismissal;
 mod gateway;
 mod http;
 #[doc(hidden)]
 pub mod internal;
-mod isolation;
 mod json_file;
 mod server;
 mod sessions;

@@ -148,7 +148,7 @@ impl<'s> ReadinessMonitor<'s> {
                 "{} of the {} nodes that {set} needs are in sync",
                 member.in_sync_count, member.min_in_sync
             ))
-        } else if roles.is_cut_off() && problems.is_ready() {
+        } else if roles.is_cut_off.get() && problems.is_ready() {
             Some(format!("this node is cut off from the rest of {set}"))
         } else {
             None
@@ -208,16 +208,17 @@ impl<'s> ReadinessMonitor<'s> {
     }
 }
 
-/// Sends the clients of the proxy away while the node is cut off, since it cannot serve them.
+/// Sends the clients of the proxy away while the node cannot serve them, because it is cut off or its site is fenced.
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {
-        if let Some(broker) = &roles.broker
-            && membership(broker).is_in_touch
-        {
+        let member = roles.broker.as_ref().map(membership);
+        if member.is_some_and(|member| member.is_in_touch) {
             last_in_touch = Instant::now();
         }
-        roles.set_cut_off(last_in_touch.elapsed() >= CUT_OFF_AFTER);
+        let is_cut_off = last_in_touch.elapsed() >= CUT_OFF_AFTER;
+        roles.is_cut_off.set(is_cut_off);
+        roles.dismiss_clients(is_cut_off || member.is_some_and(|member| member.is_fenced));
         tokio::time::sleep(INTERVAL_WHEN_READY).await;
     }
 }

@@ -78,7 +78,8 @@ pub(super) struct Roles<'s> {
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     local_brokers: LocalBrokers,
-    is_cut_off: Cell<bool>,
+    /// Whether the node has lost touch with the rest of its set.
+    pub(super) is_cut_off: Cell<bool>,
     /// What keeps the node from being ready. The health endpoints of the broker and the name server report these
     /// problems too.
     pub(super) problems: watch::Sender<ProblemList>,
@@ -182,14 +183,9 @@ impl<'s> Roles<'s> {
         }
     }
 
-    pub(super) fn is_cut_off(&self) -> bool {
-        self.is_cut_off.get()
-    }
-
-    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
-        self.is_cut_off.set(is_cut_off);
+    pub(super) fn dismiss_clients(&self, dismisses: bool) {
         if let Some(proxy) = &self.proxy {
-            proxy.set_cut_off(is_cut_off);
+            proxy.dismiss_clients(dismisses);
         }
     }
 

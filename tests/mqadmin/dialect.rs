@@ -101,16 +101,18 @@ const WITH_MESSAGES: &str = "
     group pause LONG; group resume LONG; group list; group describe G; group delete LONG
     dlq list; dlq list G; dlq show G; dlq discard G -k bad1; dlq replay G --all
     quota set topic LONG send.rate=5; quota list; quota unset topic LONG send.rate
-    archive describe; topic purge T; topic delete LONG; broker elect broker-a";
+    archive describe; topic purge T; topic delete LONG; broker elect broker-a
+    standby forget -b broker-a; cluster fence; cluster fence --undo";
 
 const WITH_USERS: &str = "
     user create app -p app-hidden; user grant app Pub Topic:LONG; user list; user describe app; user check app Pub Topic:T
     user alter app --status disable; user revoke app Pub Topic:LONG; user delete app";
 
-/// These need a second set, an archive or a home folder, so most show an error here.
+/// These need a second set, an archive, a standby or a home folder, so most show an error here.
 const UNPREPARED: &str = "
     broker drain broker-a; broker retire broker-a; archive list none; archive verify; archive export none -t T; archive recover -t T
     archive adopt -b broker-a; archive orphans -b broker-a; archive clean -b broker-a
+    standby follow none --dry-run; standby describe none; standby drill none other; standby promote none
     context list; context describe a; context add a; context use a; context unset; context delete a";
 
 fn lines(script: &str) -> impl Iterator<Item = String> {

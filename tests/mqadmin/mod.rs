@@ -60,6 +60,7 @@ pub(crate) mod service;
 mod shapes;
 mod snapshot_scenes;
 mod snapshots;
+mod standby;
 pub(crate) mod support;
 pub(crate) mod terminal;
 mod timers;

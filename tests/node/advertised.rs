@@ -143,7 +143,7 @@ fn a_set_that_would_take_routes_from_classic_clients_is_named_at_its_start_and_g
     ];
     assert_says(&machines.node(1).log(), &conflict);
     let resize = format!(
-        "topic resize T --sets broker-a,new -n {}",
+        "topic resize T --sets broker-a,new --wait 3s -n {}",
         machines.address(0)
     );
     let alter = format!(

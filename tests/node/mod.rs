@@ -13,6 +13,7 @@ mod order_service;
 mod private_folders;
 mod released;
 mod replacing;
+mod second_site;
 mod serving;
 mod settings;
 mod shrinking;

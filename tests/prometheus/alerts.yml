@@ -160,6 +160,16 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MinimqBrokerGone",broker_name="short"}', value: 1}]
 
+  - name: a standby stops
+    interval: 1m
+    input_series:
+      - {series: 'minimq_standby_lag_seconds{node_id="follows"}', values: '2 2 40 2x7'}
+      - {series: 'minimq_standby_lag_seconds{node_id="stopped"}', values: '2+60x10'}
+    promql_expr_test:
+      - expr: count by (node_id) (count_over_time(ALERTS{alertname="MinimqStandbyBehind",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: [{labels: '{node_id="stopped"}', value: 1}]
+
   - name: backups stop
     interval: 1h
     input_series:

@@ -592,3 +592,21 @@ async fn a_send_that_no_slave_confirms_may_have_been_stored() {
     answer.is(504, "dedupId");
     lab.stored("T", 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fenced_site_says_so() {
+    let (lab, _) = start(cluster().catalog()).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    http.post("T/messages", "x").await.ok();
+    lab.ok("cluster fence --yes");
+    for (path, body) in [("T/messages", "x"), ("T/groups/G/receive", "")] {
+        // The nodes of a fenced site give a request only a few seconds.
+        let answer =
+            tokio::time::timeout(Timings::default().http_timeout / 2, http.post(path, body));
+        answer
+            .await
+            .expect("it is not retried")
+            .is(503, "this site is fenced");
+    }
+}

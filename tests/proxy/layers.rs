@@ -6,7 +6,7 @@ use minimq_testkit::layers::{Order, SourceTree};
 const ORDER: Order = Order(&[
     "config",
     "timings",
-    "isolation",
+    "dismissal",
     "wire",
     "wire/status",
     "wire/headers",

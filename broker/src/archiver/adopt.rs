@@ -41,6 +41,7 @@ impl Archiver {
     /// Adopts the archive. The result is durable on return, and the call may be repeated after a failure.
     pub(crate) async fn adopt(self: &Arc<Self>) -> Result<ArchiveAdoption, Refusal> {
         let place = self.storage()?;
+        self.log.refuse_while_fenced()?;
         let _write_guard = self.write_lock.lock().await;
         let mut manifests = self.manifests.lock().await;
         let log_end = self.store.log().max_offset();

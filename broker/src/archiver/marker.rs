@@ -67,6 +67,16 @@ impl Archiver {
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
+    /// Whether this store was restored, and keeps no log file for the uploads that it may not make. That is the normal
+    /// state of a rescue or a drill.
+    pub(crate) fn only_reads_without_harm(&self) -> bool {
+        let owner = self.archived.owner();
+        let state = self.state.lock();
+        owner.is_some_and(|owner| {
+            owner.ownership == Ownership::Restored && state.marker_owner_id == Some(owner.id)
+        }) && state.cleaner_blocked.is_none()
+    }
+
     /// Whether the archive may have messages that the journal does not list, written before this set's store was
     /// replaced. Also true if the marker cannot be read in time.
     pub(crate) async fn may_have_unlisted_messages(&self, timeout_duration: Duration) -> bool {
@@ -87,6 +97,8 @@ impl Archiver {
     /// Reads the marker, and refuses unless this broker may change the archive.
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
         let storage = self.storage()?;
+        // The archive is about to pass to the other site.
+        self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
         // A restore is shown first by a flag file, and then by the journal, after which the file is removed. Check in
         // that order, or both could be missed.
@@ -95,9 +107,9 @@ impl Archiver {
         let why = match (owner, marker) {
             (Some(owner), _) if has_restored_file || owner.ownership == Ownership::Restored => {
                 format!(
-                    "this broker was restored from a backup, and only reads {storage}. If the original broker is gone for good, stop this one \
-                 and run `mqbroker --restore-archive`. To do without the messages that were archived after the backup, run `mqadmin \
-                 archive adopt`"
+                    "this broker was restored from a backup, and only reads {storage}. While the original broker runs, as during a rescue \
+                     or a drill, leave it so. If that one is gone for good, stop this one and run `mqbroker --restore-archive`, or, to do \
+                     without the messages that were archived after the backup, `mqadmin archive adopt`. Both take the archive from the original"
                 )
             }
             (Some(owner), Some(id)) if owner.id == id => return Ok(()),

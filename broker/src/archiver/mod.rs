@@ -228,7 +228,9 @@ impl Archiver {
 
     /// Whether this broker is a master whose changes can become durable.
     fn is_writable_master(&self) -> bool {
-        !self.config.get().is_slave() && self.log.check_changes_allowed().is_ok()
+        !self.config.get().is_slave()
+            && self.log.check_changes_allowed().is_ok()
+            && !self.log.catch_up.is_fenced()
     }
 
     /// The log offset from which a topic's messages still have to be archived.

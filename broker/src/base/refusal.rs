@@ -108,7 +108,7 @@ impl Refusal {
     pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self.kind,
-            Some(RefusalKind::NotMaster | RefusalKind::Stopping)
+            Some(RefusalKind::NotMaster | RefusalKind::Stopping | RefusalKind::Fenced)
         )
     }
 }

@@ -285,6 +285,16 @@ impl Catalog {
         self.remove_restore_marker()
     }
 
+    /// A promoted standby has copied the fence of its source. A start drops it with the whole copy of the catalog, but
+    /// `--restore-archive` comes before that.
+    pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
+        if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
+            return Ok(());
+        }
+        let removal = CatalogCopyEdit::Remove(Kind::Fence.key(""));
+        self.log.journal.writer()?.write([Change::Catalog(removal)])
+    }
+
     pub(super) fn remove_restore_marker(&self) -> Result<(), Refusal> {
         let path = self.restore_marker();
         match std::fs::remove_file(&path) {

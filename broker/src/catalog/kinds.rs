@@ -9,6 +9,7 @@ use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::SetEntry;
 use minimq_protocol::internal::catalog::map::Entry;
 use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::internal::standby::FENCED;
 
 use crate::base::Refusal;
 use crate::state::Change;
@@ -18,7 +19,8 @@ use super::apply::Batch;
 
 /// The kinds that are stored in the journal, in the order in which they are applied. Topics come last, so that none is
 /// served before its filters and groups exist.
-pub(super) const JOURNALLED: [Kind; 11] = [
+pub(super) const JOURNALLED: [Kind; 12] = [
+    Kind::Fence,
     Kind::Set,
     Kind::BrokerKey,
     Kind::Mark,
@@ -62,6 +64,14 @@ impl Catalog {
             Kind::AccountQuota => self.apply_quota(name, entry, batch),
             Kind::Filter => self.apply_filter(name, entry, batch),
             Kind::Attachment => self.apply_attachment(name, entry, batch),
+            Kind::Fence => {
+                match (self.log.catch_up.is_fenced(), entry) {
+                    (false, Some(_)) => tracing::warn!("{FENCED}"),
+                    (true, None) => tracing::warn!("this site is no longer fenced"),
+                    _ => {}
+                }
+                Ok(())
+            }
             Kind::DroppedMarks | Kind::User | Kind::UserDeletions | Kind::Signers => Ok(()),
         }
     }

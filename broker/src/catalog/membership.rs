@@ -198,7 +198,8 @@ impl Catalog {
             .filter(|entry| entry.revision <= local_version.revision);
         old_entries.any(|entry| match Kind::split(&entry.key) {
             // The copy stores a topic tombstone (`Mark`) only once it is applied, so a missing one proves nothing.
-            Some((Kind::Mark, _)) | None => false,
+            // Nor does a missing fence, which a master of release 0.1.6 does not store.
+            Some((Kind::Mark | Kind::Fence, _)) | None => false,
             // Broker configuration keys are also stored only once applied, and a master of release 0.1.5 stores none.
             // So a missing or older entry in the copy is normal. Only a different entry that is at least as new proves
             // divergence.

@@ -70,8 +70,9 @@ impl Catalog {
         report.pending = pending;
         report.serves = self.log.catch_up.serves();
         report.sets = self.local_copy().broker_sets();
+        report.standby_lag_ms = self.log.standby_lag().map(|lag| lag.as_millis() as i64);
         report.standing = self.membership();
-        report.trouble = self.why_not_following();
+        report.trouble = self.why_not_following().or_else(|| self.log.fence_notice());
         report
     }
 
@@ -139,10 +140,10 @@ impl Catalog {
         Some(cause.map_or_else(|| state.to_owned(), |cause| format!("{state}: {cause}")))
     }
 
-    /// Why this broker refuses producers and consumers. `None` if it serves them.
+    /// Why this broker refuses producers and consumers, unless a fence does. `None` if it serves them.
     pub(crate) fn why_closed(&self) -> Option<String> {
         self.why_not_following()
-            .filter(|_| !self.log.catch_up.serves())
+            .filter(|_| !self.log.catch_up.serves() && !self.log.catch_up.is_fenced())
     }
 
     /// The refusal for clients while this broker is not serving. Its kind makes them refresh the route and retry.
@@ -151,7 +152,8 @@ impl Catalog {
             Phase::AdminsOnly => RefusalKind::StaleRoute,
             _ => RefusalKind::NotMaster,
         };
-        Refusal::unavailable(kind, self.why_not_following().unwrap_or_default())
+        let behind = || Refusal::unavailable(kind, self.why_not_following().unwrap_or_default());
+        self.log.refuse_while_fenced().err().unwrap_or_else(behind)
     }
 
     /// A warning for the health check: why this broker does not follow the catalog, or what it could not apply.

@@ -454,6 +454,7 @@ impl Replication {
         self.forwarding.end();
         self.slaves.become_master(role, log_end);
         self.log.expiry_clock.on_promotion();
+        self.log.standby.on_become_master();
         // A master always has `brokerId` 0.
         apply_role(&self.config, role, 0);
         // The argument says whether this master may serve at once, without first catching up with the cluster-wide

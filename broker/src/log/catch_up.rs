@@ -106,7 +106,12 @@ impl CatalogCatchUp {
 
     /// Whether producers and consumers are served.
     pub(crate) fn serves(&self) -> bool {
-        self.serves.load(Ordering::Acquire)
+        self.serves.load(Ordering::Acquire) && !self.is_fenced()
+    }
+
+    /// Whether the site is closed, in whichever phase, because a second site takes over.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.catalog_copy.is_fenced.load(Ordering::Acquire)
     }
 
     /// Whether the settings are up to date, so that filters and retention may drop messages.

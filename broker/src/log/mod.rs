@@ -18,6 +18,7 @@
 //! | `old_files` | which log files this broker or a slave would delete |
 //! | `scrub` | the rate and results of the background scan for corruption |
 //! | `purged` | whether a record that is still in the log is logically deleted |
+//! | `standby` | how far the copy at a second site is behind |
 //! | `import`, `export` | read the tables from the JSON files, and write them there |
 //! | `complete` | fills in the tables from those files when journal records are lost |
 
@@ -38,12 +39,14 @@ mod purged;
 pub(crate) mod records;
 pub(crate) mod scrub;
 pub(crate) mod slaves;
+mod standby;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
+use minimq_protocol::internal::standby::FENCED;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store};
 
@@ -74,6 +77,7 @@ pub(crate) struct Log {
     pub(crate) expiry_clock: Arc<ExpiryClock>,
     /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
     pub(crate) last_backup_ms: AtomicI64,
+    pub(crate) standby: standby::StandbyWatch,
     freshness: Mutex<Freshness>,
     /// Why the journal's last maintenance tick has failed.
     tick_error: Mutex<Option<String>>,
@@ -99,7 +103,15 @@ impl Log {
         } else {
             0
         };
+        let fenced = minimq_store::Refusal {
+            path: config.get().store.store_path_root_dir.clone(),
+            reason: FENCED.to_owned(),
+            until_restart: false,
+        };
+        let is_fenced = journal.tables().catalog.is_fenced.clone();
+        minimq_store::internal::install_fence(&store, is_fenced, fenced);
         Self {
+            standby: standby::StandbyWatch::new(clock.clone()),
             expiry_clock: ExpiryClock::open(config.clone(), clock.clone(), store.clone(), &journal),
             config,
             clock,
@@ -143,6 +155,17 @@ impl Log {
             return Err(Refusal::error(
                 "Can't modify topic or subscription group from slave broker, please execute it from master broker.",
             ).with_kind(RefusalKind::NotMaster));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn fence_notice(&self) -> Option<String> {
+        self.catch_up.is_fenced().then(|| FENCED.to_owned())
+    }
+
+    pub(crate) fn refuse_while_fenced(&self) -> Result<(), Refusal> {
+        if self.catch_up.is_fenced() {
+            return Err(Refusal::unavailable(RefusalKind::Fenced, FENCED));
         }
         Ok(())
     }

@@ -63,6 +63,9 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         help,
         last_backup_seconds,
     )?;
+    let lag = broker.log.standby_lag().unwrap_or_default();
+    let help = "Age of the standby's copy; 0 on a slave, and without a standby";
+    series.one("minimq_standby_lag_seconds", help, lag.as_secs_f64())?;
     let help = "Bytes of the log that the scrub has still to check in its present pass";
     series.one(
         "minimq_scrub_remaining_bytes",

@@ -37,16 +37,17 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 
 /// Whether a request that has waited is served.
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
+    // Exclude the requests of producers and consumers by their code, because without access control everybody is an
+    // admin.
+    let is_traffic = Trait::Traffic.applies_to(command.code);
     match broker.log.catch_up.state().phase {
         // `Stale`: the broker serves with an unverified copy of the catalog.
-        Phase::Current | Phase::Stale => true,
+        Phase::Current | Phase::Stale => !(is_traffic && broker.log.catch_up.is_fenced()),
         // Still catching up. Allow only changes of master, since the broker may need a new master in order to catch up.
         // These requests are not exempt from the wait, which gives the broker time to fetch the current users first.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
-            // The broker has yet to join the catalog. Exclude the requests of producers and consumers by their code,
-            // because without access control everybody is an admin.
-            !Trait::Traffic.applies_to(command.code)
+            !is_traffic
                 && access::check(broker, source, command).is_ok_and(|rights| rights.is_admin())
         }
     }

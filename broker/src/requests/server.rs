@@ -379,6 +379,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         }
         request::BEGIN_BACKUP => cx.run_blocking(command, admin::backup::begin),
         request::READ_LOG => cx.run_blocking(command, admin::backup::read_log),
+        request::FOLLOW_LOG => cx.run_blocking(command, admin::backup::follow),
         request::BACK_UP_USERS => cx.run_blocking(command, admin::backup::users),
         request::GET_ARCHIVE_STATUS => cx.run_blocking_with_rights(command, archive::status),
         request::VERIFY_ARCHIVE => cx.run_blocking(command, archive::verify),

@@ -6,6 +6,7 @@
 //! settings). A topic is *paused*, and refuses sends, during a step of resizing its queues.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use minimq_protocol::internal::catalog::entries::{BrokerKeyEntry, SetEntry, SetState, TopicEntry};
@@ -21,6 +22,8 @@ use super::{CatalogCopyEdit, Change};
 pub(crate) struct CatalogCopy {
     content: RwLock<CopyContent>,
     may_refuse_sends: AtomicBool,
+    /// Whether the copy has the fence. The store reads this flag too.
+    pub(crate) is_fenced: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
@@ -150,16 +153,18 @@ impl CatalogCopy {
                 }
             }
         }
-        self.update_may_refuse_sends(content);
+        self.update_flags(content);
     }
 
-    fn update_may_refuse_sends(&self, content: &CopyContent) {
+    fn update_flags(&self, content: &CopyContent) {
         let refuses = !content.paused_topics.is_empty()
             || content
                 .sets
                 .values()
                 .any(|set| set.state != SetState::Active);
         self.may_refuse_sends.store(refuses, Ordering::Release);
+        let is_fenced = content.entries.contains_key(&Kind::Fence.key(""));
+        self.is_fenced.store(is_fenced, Ordering::Release);
     }
 
     /// The changes that rebuild this copy, for a snapshot of the broker's metadata.
@@ -175,6 +180,6 @@ impl CatalogCopy {
 
     pub(super) fn swap(&self, other: &Self) {
         self.content.swap(&other.content);
-        self.update_may_refuse_sends(&self.content.read());
+        self.update_flags(&self.content.read());
     }
 }

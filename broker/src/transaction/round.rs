@@ -137,6 +137,8 @@ impl Transactions {
         let durability = self.log.capture_durability().allow_without_slave();
         // Return unless this broker is master: only a master can lock the journal (its metadata log) for writing.
         drop(self.log.journal.writer().ok()?);
+        // Producers cannot answer through a fence, and their transactions would use up their checks.
+        self.log.refuse_while_fenced().ok()?;
         let offsets_of = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
             // Take the queue's end from the commit log. The reader shows only messages below the high watermark, and

@@ -4,11 +4,13 @@
 
 use std::fmt::Write as _;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint::CheckpointContent;
-use crate::commit_log::folders::file_name;
+use crate::commit_log::folders::{base_of, file_name};
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile, RealDisk};
 use crate::small_file::replace_file;
@@ -104,6 +106,53 @@ impl Restoring {
         // The file `abort` marks an unclean stop, so recovery will scan the whole log.
         replace_file(&RealDisk, &root.join("abort"), b"")?;
         Ok(restoring)
+    }
+
+    /// Continues a restore whose log is on disk for `range`. Deletes the files outside of that range.
+    #[doc(hidden)]
+    pub fn resume(root: &Path, file_size: i64, range: Range<i64>) -> Result<Self, StoreError> {
+        let mut restoring = Self {
+            root: root.to_owned(),
+            file_size,
+            file_bases: Vec::from_iter(range.step_by(file_size as usize)),
+            last_file: None,
+        };
+        let folder = restoring.log_folder();
+        let entries = RealDisk.list(&folder);
+        for entry in entries.map_err(|error| StoreError::io(&folder, "read", error))? {
+            let is_outside = |base| restoring.file_bases.binary_search(&base).is_err();
+            if base_of(&entry.name).is_some_and(is_outside) {
+                let path = folder.join(entry.name);
+                with_error_path(&path, RealDisk.remove_file(&path))?;
+            }
+        }
+        for base in &restoring.file_bases {
+            let path = restoring.path(*base);
+            let file = RealDisk.open(&path);
+            restoring.last_file = Some(file.map_err(|error| StoreError::io(path, "open", error))?);
+        }
+        Ok(restoring)
+    }
+
+    /// Puts all that was written on disk.
+    #[doc(hidden)]
+    pub fn sync(&self) -> Result<(), StoreError> {
+        let folder = self.log_folder();
+        let synced = self.last_file.iter().try_for_each(|file| file.sync_data());
+        with_error_path(&folder, synced.and_then(|()| RealDisk.sync_folder(&folder)))
+    }
+
+    /// Reads a range within one file of the unfinished log in `root`.
+    #[doc(hidden)]
+    pub fn read(root: &Path, file_size: i64, range: Range<i64>) -> Result<Vec<u8>, StoreError> {
+        let offset_in_file = range.start % file_size;
+        let name = file_name(range.start - offset_in_file);
+        let path = root.join(UNFINISHED_LOG).join(name);
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        std::fs::File::open(&path)
+            .and_then(|file| file.read_exact_at(&mut bytes, offset_in_file as u64))
+            .map_err(|error| StoreError::io(path, "read", error))?;
+        Ok(bytes)
     }
 
     /// Where the log is until it is complete.

@@ -4,8 +4,8 @@
 //! messages to their consume queues.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
@@ -16,6 +16,15 @@ use crate::error::{AppendError, Refusal};
 pub struct Gate {
     is_refusing: AtomicBool,
     reasons: RwLock<Reasons>,
+    fence: OnceLock<Fence>,
+}
+
+/// Keeps all messages out of the log, including the broker's own copies, while a second site takes over. The flag is the
+/// broker's, so that the gate can never lag behind it.
+#[derive(Debug)]
+struct Fence {
+    is_up: Arc<AtomicBool>,
+    refusal: Arc<Refusal>,
 }
 
 #[derive(Debug, Default)]
@@ -113,6 +122,20 @@ impl Gate {
         let mut reasons = self.reasons.write();
         reasons.too_few_replicas = refusal.map(Arc::new);
         self.refresh_is_refusing(&reasons);
+    }
+
+    pub(crate) fn install_fence(&self, is_up: Arc<AtomicBool>, refusal: Refusal) {
+        let refusal = Arc::new(refusal);
+        let _ = self.fence.set(Fence { is_up, refusal });
+    }
+
+    pub(crate) fn check_fence(&self) -> Result<(), AppendError> {
+        match self.fence.get() {
+            Some(fence) if fence.is_up.load(Ordering::Acquire) => {
+                Err(AppendError::Refused(Arc::clone(&fence.refusal)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Shuts the gate permanently, because the store is closing.

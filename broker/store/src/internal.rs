@@ -269,3 +269,13 @@ impl<'a> TieredQueue<'a> {
         store.reader().tiered_queue(topic, queue_id)
     }
 }
+
+/// Makes the store append nothing but journal records while `is_up` is set.
+pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, refusal: Refusal) {
+    store.log_store().gate().install_fence(is_up, refusal);
+}
+
+/// Replaces a small file. After a crash, either the old or the new content is there.
+pub fn replace_file(path: &std::path::Path, content: &[u8]) -> Result<(), StoreError> {
+    crate::small_file::replace_file(&crate::io::RealDisk, path, content)
+}

@@ -238,6 +238,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::CHECK_ACCESS, &["username", "action", "resource"]),
     (request::BEGIN_BACKUP, &[]),
     (request::BACK_UP_USERS, &[]),
+    (request::FOLLOW_LOG, &[]),
     (request::GET_CATALOG_STANDING, &[]),
     (request::GET_BROKER_FINGERPRINT, &[]),
     (request::GET_SET_SETTINGS, &[]),

@@ -270,6 +270,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (of_topic(DESCRIBE_FOR_SDK), 0),
         (Command::request(BEGIN_BACKUP), 0),
+        (Command::request(FOLLOW_LOG).with_body("{}"), 1),
         (with(READ_LOG, &[("offset", "0"), ("length", "8")]), 0),
         (with(DELETE_FILTER, &[("name", "g"), ("version", "1")]), 0),
         (

@@ -397,6 +397,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
                 DETACH_FILTER,
                 BEGIN_BACKUP,
                 BACK_UP_USERS,
+                FOLLOW_LOG,
                 GET_SET_SETTINGS,
                 JOIN_CATALOG,
             ],

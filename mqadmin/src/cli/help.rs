@@ -134,7 +134,6 @@ pub(crate) fn overview() -> String {
   backup, restore        Copy a broker's data, and bring it back
 
 Example: mqadmin topic create Orders --queues 4 --retention 30d
-
 'mqadmin NOUN' explains the verbs, and 'mqadmin NOUN VERB --help' the options.
 'mqadmin help options' lists the options of every command.
 'mqadmin help' lists all other commands, including those of RocketMQ's tool.

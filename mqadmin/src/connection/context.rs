@@ -63,6 +63,20 @@ pub(crate) struct BrokerAddress {
 impl Context {
     /// Connects to the cluster that the options name, with their account.
     pub(crate) async fn connect(common: CommonArgs, tls: &TlsKeys) -> Result<Self, Failure> {
+        Self::connect_shared(Rc::new(common), tls).await
+    }
+
+    /// A context with new connections, for which the files of the account and of TLS are read again.
+    pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
+        let cx =
+            Self::connect_shared(self.common.clone(), &TlsKeys::from_args(&self.common)?).await?;
+        Ok(Self {
+            reach: self.reach.clone(),
+            ..cx
+        })
+    }
+
+    async fn connect_shared(common: Rc<CommonArgs>, tls: &TlsKeys) -> Result<Self, Failure> {
         let servers = given_name_servers(&common).unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
         minimq_common::names::parse_list(&servers.replace(',', ";"))
             .map_err(|error| Failure::Usage(error.to_string()))?;
@@ -79,7 +93,7 @@ impl Context {
         }
         Ok(Self {
             needs_context,
-            ..Self::new(builder.build().await?, Rc::new(common))
+            ..Self::new(builder.build().await?, common)
         })
     }
 

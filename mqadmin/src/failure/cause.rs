@@ -6,6 +6,7 @@ use minimq_client::internal::{LONE_NAME_SERVER, WRONG_BROKER};
 use minimq_client::{CallError, Error, ErrorKind, SendError};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
+use minimq_protocol::internal::standby::FENCED;
 
 /// The specific reason for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub(crate) enum Cause {
     Missing(Item),
     /// A broker cannot read its archive (tiered storage).
     ArchiveUnreadable,
+    /// The site is fenced. The remark names the remedy.
+    Fenced,
 }
 
 /// The kind of resource that a server reported as nonexistent or offline.
@@ -85,6 +88,7 @@ impl Cause {
         let has = |part| remark.contains(part);
         Some(match code {
             _ if has("access control is off") => Self::AccessControlOff,
+            _ if has(FENCED) => Self::Fenced,
             _ if has("the archive: ") => Self::ArchiveUnreadable,
             _ if let Some(item) = Item::missing_in(remark) => Self::Missing(item),
             NO_PERMISSION if has("black list") || has("cannot be changed at run time") => {

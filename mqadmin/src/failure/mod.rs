@@ -287,6 +287,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             "`mqadmin cluster health` checks the filter servers. With separate roles, start mqfiltersrv beside the broker"
         }
         Error::SendFailed { source, .. } | Error::Interrupted { source } => return advice(source),
+        _ if Cause::of(error) == Some(Cause::Fenced) => return None,
         Error::Refused { .. } if let Some(kind) = error.refusal_kind() => match kind {
             RefusalKind::NotMaster | RefusalKind::Stopping => {
                 "`mqadmin cluster list` shows the master; during a handover, try again in a few seconds"
@@ -340,6 +341,7 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }
+        Cause::Fenced => return None,
         Cause::FixedKey => "such keys are changed in the file only, with a restart",
         Cause::UserDenied => {
             "a Super user sees the rule with `mqadmin user check`, and changes it with `user grant` or `user alter`"

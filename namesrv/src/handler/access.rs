@@ -224,7 +224,7 @@ impl State {
             Err(error) => error.to_string(),
         };
         let remark = format!(
-            "the catalog needs an account with `admin: true` in the aclFile of the name servers: {cause}"
+            "the catalog needs a Super user, or an account with `admin: true` in the aclFile of the name servers: {cause}"
         );
         Err(map::Refusal::new(Reason::Denied, remark))
     }

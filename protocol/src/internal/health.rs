@@ -113,6 +113,8 @@ wire_enum! {
         Retention = "retention",
         /// Accepting messages from producers.
         Sends = "sends",
+        /// The copy at a second site.
+        Standby = "standby",
         /// The commit log, including the broker's metadata records.
         Store = "store",
         /// Timed and delayed messages.

@@ -21,6 +21,7 @@ pub mod on_error;
 pub mod remains;
 pub mod request_traits;
 pub mod sql;
+pub mod standby;
 pub mod usage;
 pub mod verdicts;
 
@@ -46,6 +47,9 @@ pub const PROBE_FIELD: &str = "probe";
 /// In a `READ_LOG` request, with which the backup tool reads the commit log: reports that the record at the requested
 /// offset is corrupt. The broker then checks that record.
 pub const CORRUPT_FIELD: &str = "damaged";
+
+/// In the answer to `BEGIN_BACKUP`: the end of the range is not confirmed, so a failover may remove it.
+pub const UNCONFIRMED_FIELD: &str = "unconfirmed";
 
 /// In a `READ_LOG` request: reports that a backup has succeeded. The broker exports the time of this report as a
 /// metric.

@@ -18,6 +18,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::gateway::SERVER_FIELD;
+use minimq_protocol::internal::request_traits::Trait;
 use minimq_protocol::{Command, FrameError, frame};
 use minimq_remoting::internal::FrameStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -97,6 +98,8 @@ struct Relay {
     name_servers: NameServerRelay,
     mode: RelayMode,
     frames_read: u64,
+    /// Whether the client has made an administrator's request. It is then not dismissed: it may be mending the cause.
+    administers: bool,
 }
 
 impl Relay {
@@ -109,6 +112,7 @@ impl Relay {
             dialer,
             mode: RelayMode::Open,
             frames_read: 0,
+            administers: false,
         }
     }
 
@@ -143,16 +147,15 @@ impl Relay {
         Ok(())
     }
 
-    /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops or is cut
-    /// off. The caller then resets the client's connection.
+    /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops or dismisses
+    /// it. The caller then resets the client's connection.
     async fn run(&mut self) {
         let gateway = self.dialer.gateway.clone();
         let timings = &gateway.timings;
         let mut topology = gateway.topology.subscribe();
         let mut watchdog = Watchdog::new(self.activity());
         let mut tick = pin!(sleep(timings.short_timeout));
-        let dismissal = gateway.isolation.until_dismissed(timings.drain);
-        let mut end = pin!(gateway.stopping.run_until_cancelled(dismissal));
+        let mut dismissal = pin!(gateway.dismissal.until_due(timings.drain));
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
@@ -176,10 +179,12 @@ impl Relay {
                     self.follow_topology();
                     tick.set(sleep(timings.short_timeout));
                 }
-                _ = &mut end => {
-                    let _ = timeout(gateway.shutdown_time, self.drain_for_shutdown()).await;
-                    break;
+                () = &mut dismissal, if !self.administers => {
+                    if !self.administers {
+                        break self.drain().await;
+                    }
                 }
+                () = gateway.stopping.cancelled() => break self.drain().await,
             }
         }
         let _ = timeout(timings.failover_wait, self.flush()).await;
@@ -195,8 +200,12 @@ impl Relay {
         }
     }
 
+    async fn drain(&mut self) {
+        let _ = timeout(self.dialer.gateway.shutdown_time, self.force_quiet()).await;
+    }
+
     /// Waits for a quiet moment, and escalates to the next `RelayMode` whenever none comes in time.
-    async fn drain_for_shutdown(&mut self) {
+    async fn force_quiet(&mut self) {
         let stage = self.dialer.gateway.timings.stop_stage;
         for next in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
             self.primary.end_long_polls();
@@ -334,6 +343,7 @@ impl Relay {
         if request.is_long_poll() && self.dialer.gateway.stopping.is_cancelled() {
             return Err(Refusal::stopping());
         }
+        self.administers |= Trait::Admin.applies_to(request.code);
         match destination {
             _ if self.primary.is_selected() => self.primary.push(request, frame),
             Destination::Master => self.primary.push(request, frame),

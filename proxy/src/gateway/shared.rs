@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::ProxyConfig;
+use crate::dismissal::Dismissal;
 use crate::gateway::addresses::{Addresses, GatewayConfig};
 use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::TopologyWatch;
-use crate::isolation::Isolation;
 use crate::timings::Timings;
 
 /// The client's address and TLS status, as determined when its connection was accepted.
@@ -51,7 +51,7 @@ pub(crate) struct Gateway {
     pub(super) local_brokers: Option<Dialer>,
     pub(super) timings: Timings,
     pub(super) stopping: CancellationToken,
-    pub(crate) isolation: Isolation,
+    pub(crate) dismissal: Dismissal,
     /// The grace period for open connections at shutdown (`grpcShutdownTimeSeconds`).
     pub(super) shutdown_time: Duration,
     /// Limits the memory of the frames that all connections buffer.
@@ -84,7 +84,7 @@ impl Gateway {
             local_brokers,
             timings,
             stopping,
-            isolation: Isolation::default(),
+            dismissal: Dismissal::default(),
             shutdown_time: Duration::from_secs(settings.grpc.shutdown_s),
             budget: FrameBudget::new(
                 usize::try_from(settings.grpc.max_pending_bytes.0).unwrap_or(usize::MAX),

@@ -174,10 +174,10 @@ impl Running {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    /// While the proxy's machine is cut off from its cluster, the proxy ends its connections, and `/servingz` fails.
+    /// While `dismisses` is set, the proxy ends its connections, and `/servingz` fails.
     #[doc(hidden)]
-    pub fn set_cut_off(&self, is_cut_off: bool) {
-        self.proxy.gateway.isolation.set(is_cut_off);
+    pub fn dismiss_clients(&self, dismisses: bool) {
+        self.proxy.gateway.dismissal.set(dismisses);
     }
 
     /// Like [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that load

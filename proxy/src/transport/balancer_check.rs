@@ -9,17 +9,17 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::isolation::Isolation;
+use crate::dismissal::Dismissal;
 
 /// A check comes in one packet, so its start can be recognised without waiting for more.
 pub(super) const REQUEST_START: &[u8] = b"GET /servingz ";
 const MAX_REQUEST_BYTES: usize = 1024;
 
-pub(super) async fn answer(mut socket: TcpStream, isolation: &Isolation) -> io::Result<()> {
+pub(super) async fn answer(mut socket: TcpStream, dismissal: &Dismissal) -> io::Result<()> {
     // Closing a socket with unread bytes would reset it.
     let _ = socket.read(&mut vec![0; MAX_REQUEST_BYTES]).await?;
-    let status = if isolation.is_cut_off() {
-        "503 Cut off from the cluster"
+    let status = if dismissal.is_on() {
+        "503 Service Unavailable"
     } else {
         "200 OK"
     };

@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// Runs hyper's `serving` future until the connection ends, is idle, stalls or is evicted, or the proxy stops or
-    /// is cut off. Returns the error with which hyper has ended it, if any.
+    /// dismisses it. Returns the error with which hyper has ended it, if any.
     pub(super) async fn supervise<F: Future<Output = hyper::Result<()>>>(
         &self,
         serving: F,
@@ -84,7 +84,7 @@ impl Connection {
                 return None;
             }
             () = self.until_evictable() => return None,
-            () = self.proxy.gateway.isolation.until_dismissed(context.timings.drain) => {}
+            () = self.proxy.gateway.dismissal.until_due(context.timings.drain) => {}
             () = context.stopping.cancelled() => {}
         }
         // Give open calls time to finish.

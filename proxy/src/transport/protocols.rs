@@ -83,7 +83,7 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked
     }
     if start == balancer_check::REQUEST_START {
         // A balancer may give up at any moment, which is no news for the log.
-        let _ = balancer_check::answer(socket, &proxy.gateway.isolation).await;
+        let _ = balancer_check::answer(socket, &proxy.gateway.dismissal).await;
         return Ok(None);
     }
     let mut stream = match &proxy.acceptor {

@@ -1,5 +1,5 @@
-//! The broker's handlers with which `mqadmin backup` copies the commit log and the users (request codes 31041 to
-//! 31043).
+//! The broker's handlers with which `mqadmin backup` and a standby copy the commit log and the users (request codes
+//! 31041 to 31044).
 //!
 //! Besides messages, the commit log contains the metadata journal: snapshots of all topics, groups and offsets, and the
 //! changes to them. A backup must include a snapshot, so that the metadata can be restored.
@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD};
+use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
+use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD, UNCONFIRMED_FIELD};
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, CompressionType};
 use minimq_store::{LogRead, PhysicalOffset, backup, internal};
 
@@ -23,14 +25,17 @@ use super::super::context::{Handled, success};
 /// it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Starts a backup (code 31041). Returns the log range to copy and a compressed list of the queues.
-pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
-    // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
-    if let Some(lag_problem) = broker.replication.lag_problem() {
-        return Err(Refusal::error(format!(
-            "{lag_problem}. Try again later, or back up the master"
-        )));
-    }
+/// The range of the log that a copy needs.
+struct CopyRange {
+    first: i64,
+    end: i64,
+    /// All that was acknowledged by this time lies below `end`.
+    time: i64,
+    /// If not, a failover may truncate the end of the range, and no later copy could continue this one.
+    is_confirmed: bool,
+}
+
+fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
     broker.log.refuse_while_corrupt()?;
     // A master writes its first metadata snapshot when its metadata first changes. If that has not happened yet, write
     // the snapshot now.
@@ -40,32 +45,107 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     let log = broker.store.log();
     // Read in this order, so that the range contains the newest snapshot even if files are deleted or a snapshot is
     // written meanwhile.
+    let time = broker.clock.now_ms();
     let first = log.min_offset().get().max(0);
     let has_snapshot = broker.log.journal.has_snapshot();
-    let end = log.max_offset();
+    let end = broker.store.log_store().settled_end();
     if !has_snapshot {
         return Err(Refusal::error(
             "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing yet: back up a master of mini-MQ",
         ));
     }
-    // Wait for `end` to be confirmed: if a failover truncated records that this backup has, the next incremental backup
-    // could not continue from it.
-    //
-    // A timeout is ignored. A slave that has lost its master never learns that its last records were confirmed, yet
-    // their producers may have been acknowledged, so those records belong in the backup.
     broker.store.dispatcher().wait_for(end, CONFIRM_TIMEOUT);
-    let queue_list =
-        CompressionType::Zlib.compress(backup::catalogue(&broker.store, first).as_bytes(), 3);
-    let header = BeginBackupResponse {
-        broker_name: &broker.identity.name,
-        file_size: log.file_size(),
+    Ok(CopyRange {
         first,
         end: end.get(),
+        time,
+        is_confirmed: log.dispatch_limit() >= end,
+    })
+}
+
+fn compressed_queue_list(broker: &Broker, first: i64) -> Result<Vec<u8>, Refusal> {
+    CompressionType::Zlib
+        .compress(backup::catalogue(&broker.store, first).as_bytes(), 3)
+        .map_err(|error| Refusal::error(error.to_string()))
+}
+
+/// Starts a backup (code 31041). Returns the log range to copy and a compressed list of the queues.
+pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
+    // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
+    if let Some(lag_problem) = broker.replication.lag_problem() {
+        return Err(Refusal::error(format!(
+            "{lag_problem}. Try again later, or back up the master"
+        )));
+    }
+    let range = range_to_copy(broker)?;
+    let header = BeginBackupResponse {
+        broker_name: &broker.identity.name,
+        file_size: broker.store.log().file_size(),
+        first: range.first,
+        end: range.end,
         time: broker.clock.now_ms(),
     };
-    Ok(success(request)
-        .with_header(&header)
-        .with_body(queue_list.map_err(|error| Refusal::error(error.to_string()))?))
+    let mut answer = success(request).with_header(&header);
+    // This is no refusal. The last member of a set never learns that its last records were confirmed, yet their
+    // producers may have been acknowledged, so those records belong in a backup that rescues it.
+    if !range.is_confirmed && broker.role.uses_elections() {
+        answer.ext.push(UNCONFIRMED_FIELD, "true");
+    }
+    Ok(answer.with_body(compressed_queue_list(broker, range.first)?))
+}
+
+/// Tells a standby what to copy (code 31044), and notes how far it has come.
+pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let not_yet = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
+    if broker.config.get().is_slave() || broker.log.awaits_messages() {
+        return Err(not_yet("this broker is not the master of its set"));
+    }
+    let report = StandbyReport::from_json(&request.body)
+        .map_err(|error| Refusal::error(format!("the body is no report of a standby: {error}")))?;
+    let catalog = broker.log.tables().catalog.version().ok_or_else(|| {
+        Refusal::error("a standby needs a set that follows a catalog: see `mqadmin cluster init`")
+    })?;
+    if let Some(time) = report.time {
+        broker.log.standby.record_copy(time);
+    }
+    let mut range = LogRange::default();
+    // Read before the end of the log, which the fence makes final.
+    range.is_fenced = broker.log.catch_up.is_fenced();
+    if range.is_fenced {
+        broker.log.journal.writer()?.write_buffered()?;
+    }
+    let CopyRange {
+        first,
+        end,
+        time,
+        is_confirmed,
+    } = range_to_copy(broker)?;
+    if !is_confirmed {
+        return Err(not_yet("the slaves have not confirmed the end of the log"));
+    }
+    // With `ASYNC_FLUSH`, a power cut could otherwise take from the master what the standby has.
+    if broker.store.log().flushed_offset().get() < end {
+        broker.store.log_store().flush()?;
+    }
+    (range.first, range.end, range.time) = (first, end, time);
+    range.catalog = catalog.id;
+    range.cluster = broker.identity.cluster.to_string();
+    range.set = broker.identity.name.to_string();
+    range.file_size = broker.store.log().file_size();
+    range.has_standby = broker.log.has_standby();
+    // Each deletion has a higher log offset than the one before.
+    let deletions = broker.store.queues().deleted_topics().into_iter();
+    range.deletions = deletions.map(|(_, below)| below).max().unwrap_or(0);
+    let users = broker
+        .access
+        .as_ref()
+        .and_then(|access| access.users().ok());
+    range.users = users.map(|users| format!("{:?}", users.catalog_version()));
+    let answer = success(request).with_ext(RANGE_FIELD, &String::from_utf8_lossy(&range.to_wire()));
+    if report.first >= Some(first) && report.deletions == range.deletions {
+        return Ok(answer);
+    }
+    Ok(answer.with_body(compressed_queue_list(broker, first)?))
 }
 
 /// Returns a range of the commit log (code 31042). Two optional request fields change that:

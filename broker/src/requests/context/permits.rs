@@ -23,7 +23,7 @@ fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
     match command.code {
         request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => Some(Peer::Consumers),
         request::DEPLOY_FILTER | request::ATTACH_FILTER => Some(Peer::FilterServers),
-        request::RECALL_MESSAGE | request::BEGIN_BACKUP => Some(Peer::Slaves),
+        request::RECALL_MESSAGE | request::BEGIN_BACKUP | request::FOLLOW_LOG => Some(Peer::Slaves),
         request::DESCRIBE_FOR_SDK => {
             // A proxy asks about a consumer group for its client. If the group is unknown here, the handler may wait
             // for the other broker sets (brokers with another broker name).

@@ -223,8 +223,12 @@ impl Appender {
 
     fn check_admission(&self, author: Author<'_>) -> Result<(), AppendError> {
         match author {
-            Author::Producer => self.gate.check(),
-            Author::Timer | Author::Journal { .. } => self.gate.check_journal(),
+            Author::Producer => self.gate.check().and_then(|()| self.gate.check_fence()),
+            Author::Timer => self
+                .gate
+                .check_journal()
+                .and_then(|()| self.gate.check_fence()),
+            Author::Journal { .. } => self.gate.check_journal(),
         }
     }
 

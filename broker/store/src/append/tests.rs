@@ -37,11 +37,8 @@ fn started_at(end: i64) -> (Arc<CommitLog>, Arc<Preallocator>, Appender) {
     (log, preallocator, appender)
 }
 
-#[test]
-fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
-    let end = FILE - 1000;
-    let (log, preallocator, appender) = started_at(end);
-    let message = AppendMessage {
+fn message() -> AppendMessage<'static> {
+    AppendMessage {
         topic: "T",
         queue_id: 0,
         flag: 0,
@@ -55,7 +52,36 @@ fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
         properties: b"",
         appended_properties: b"",
         joins_previous: false,
+    }
+}
+
+#[test]
+fn a_fence_admits_only_the_journal() {
+    let (_log, preallocator, appender) = started_at(0);
+    while preallocator.prepare_step(0).unwrap() {}
+    let is_up = Arc::new(AtomicBool::new(true));
+    let refusal = crate::Refusal {
+        path: "/s".into(),
+        reason: "fenced".into(),
+        until_restart: false,
     };
+    appender.gate.install_fence(is_up.clone(), refusal);
+    let is_refused = |author| {
+        let mut outcomes = Vec::new();
+        let _ = appender.append(author, &[message()], &mut outcomes, Notify::Now);
+        matches!(outcomes[..], [Err(AppendError::Refused(_))])
+    };
+    assert!(is_refused(Author::Producer) && is_refused(Author::Timer));
+    assert!(!is_refused(Author::Journal { deletes: None }));
+    is_up.store(false, Ordering::Release);
+    assert!(!is_refused(Author::Producer));
+}
+
+#[test]
+fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
+    let end = FILE - 1000;
+    let (log, preallocator, appender) = started_at(end);
+    let message = message();
     preallocator.make_spare(FILE).unwrap();
     let mut outcomes = Vec::new();
     // As the threads do: prepares pages until the message is stored.

@@ -15,7 +15,9 @@ pub(crate) fn refuse_unfinished_restore(disk: &dyn Disk, root: &Path) -> Result<
         true => Err(StoreError::io(
             root,
             "open",
-            io::Error::other("`mqadmin restore` has not finished this store: run it again"),
+            io::Error::other(
+                "`mqadmin restore` has not finished this store: run it again. If it is a standby, run `mqadmin standby promote`",
+            ),
         )),
         false => Ok(()),
     }

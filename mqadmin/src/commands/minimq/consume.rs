@@ -15,6 +15,7 @@ use super::last_messages::newest;
 use crate::commands::shared::formats::{Charset, message_json, message_line};
 use crate::connection::context::Context;
 use crate::dialect;
+use crate::failure::cause::Cause;
 use crate::failure::{Failure, cannot};
 use crate::options::period::Period;
 use crate::options::values::{integer, refuse_without, seconds, variant};
@@ -326,15 +327,17 @@ async fn consume_as_group(
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // The consumer retries permission errors without returning them from `poll`, so a forbidden topic would look empty.
-    // If nothing was written, look for such an error in the consumer's status.
+    // The consumer retries refusals without returning them from `poll`, so a forbidden topic or a fenced site would look
+    // empty. If nothing was written, look for such an error in the consumer's status.
     let mut errors = consumer
         .status()
         .problems
         .into_iter()
         .map(|problem| problem.error);
     let refusal = errors
-        .find(|error| error.kind() == ErrorKind::PermissionDenied)
+        .find(|error| {
+            error.kind() == ErrorKind::PermissionDenied || Cause::of(error) == Some(Cause::Fenced)
+        })
         .filter(|_| output.written == 0);
     consumer.shutdown().await;
     copied?;

@@ -31,6 +31,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Command(cluster_catalog::INIT),
         Verb::Command(cluster_catalog::JOIN),
         Verb::Command(cluster_catalog::STATUS),
+        Verb::Command(super::cluster_fence::FENCE),
     ],
 };
 

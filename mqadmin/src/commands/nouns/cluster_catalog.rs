@@ -2,6 +2,8 @@
 //! topics and groups, that the name servers keep. A "set" is a broker set (a master and its slaves). When a set joins,
 //! its own settings are merged into the catalog.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use minimq_client::Credentials;
 use minimq_client::internal::catalog_client;
@@ -220,6 +222,18 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
     let report = report.with_failures(has_lost_changes.then(|| {
         format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
     }));
+    let lags = BTreeMap::from_iter(
+        sets.iter()
+            .filter_map(|set| Some((&set.name, set.report.as_ref().ok()?.standby_lag_ms?))),
+    );
+    let report = report
+        .lines(lags.iter().map(|(set, ms)| {
+            format!(
+                "the standby of {set} is {:.1} s behind",
+                *ms as f64 / 1000.0
+            )
+        }))
+        .with_field("standbyLagMillis", json!(lags));
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
 }
 

@@ -7,6 +7,7 @@ mod broker_keys;
 mod cluster;
 pub(crate) mod cluster_catalog;
 mod cluster_clients;
+mod cluster_fence;
 pub(crate) mod context;
 mod differences;
 mod dlq;
@@ -19,6 +20,7 @@ mod rights;
 mod scaling;
 mod search;
 mod settings;
+mod standby;
 mod timer;
 mod topic;
 mod user;
@@ -41,6 +43,7 @@ pub(crate) const NOUNS: &[Noun] = &[
     broker::NOUN,
     cluster::NOUN,
     archive::NOUN,
+    standby::NOUN,
     context::NOUN,
 ];
 

@@ -6,9 +6,11 @@
 //! - `topics` changes topics in that way, and [`change_setting`] changes other settings.
 //! - `applied` waits until all sets have applied a change.
 //! - `init` creates a catalog, and `join` adds a set to it. Both write directly to the name servers.
+//! - `fence` closes and opens the cluster, also at the name servers.
 //! - `merge` combines the sets' local settings into catalog entries for `init` and `join`.
 
 pub(crate) mod applied;
+pub(crate) mod fence;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod merge;
@@ -51,7 +53,7 @@ pub(crate) async fn change_setting(
 
 /// Reads the catalog and proposes the edits, unless this is a dry run. Retries after a conflict with a concurrent
 /// change.
-async fn edit_catalog(
+pub(crate) async fn edit_catalog(
     cx: &Context,
     cluster: &str,
     mut edit: impl FnMut(&Content, &mut Edits) -> Result<(), Failure>,

@@ -68,6 +68,9 @@ fn remedy(kind: ProblemKind) -> &'static str {
         ProblemKind::Sends => {
             "bring back the disk space or the members that it lacks, or change the setting that is named above"
         }
+        ProblemKind::Standby => {
+            "read the log of `mqadmin standby follow` at the second site. If the standby is gone for good, run `mqadmin standby forget -b SET`"
+        }
         ProblemKind::Store => "check this machine's disk, and read this server's log",
         ProblemKind::Tls => "correct the certificate or the TLS setting that is named above",
     }

@@ -33,6 +33,8 @@ wire_enum! {
 setting! {
     /// A broker set.
     pub struct SetEntry: Set {
+        /// Whether a standby copies the set, so that its absence is a problem.
+        has_standby: bool = "hasStandby";
         /// Whether the set refuses new messages.
         sealed: bool = "sealed";
         /// The lifecycle state.
@@ -50,6 +52,14 @@ setting! {
         at_ms: i64 = "at";
         /// The key's value, written as in a properties file.
         value: String = "value";
+    }
+}
+
+setting! {
+    /// While this entry exists, the cluster is *fenced*: it serves only administrators, because another site takes over.
+    pub struct FenceEntry: Fence {
+        /// When it was fenced, in ms since 1970.
+        at_ms: i64 = "at";
     }
 }
 

@@ -65,6 +65,8 @@ body! {
         serves: bool = "serves";
         /// The broker sets listed in the broker's local copy of the catalog, by name.
         sets: BTreeMap<String, SetEntry> = "sets";
+        /// How far the set's standby is behind, if it has one.
+        standby_lag_ms: Option<i64> = "standbyLag";
         /// The broker's membership in the catalog.
         standing: CatalogMembership = "standing";
         /// Why the broker does not follow the catalog now, and how to fix that.

@@ -36,6 +36,8 @@ wire_enum! {
         Attachment = "attachment",
         /// A configuration key of all brokers.
         BrokerKey = "key",
+        /// Closes the cluster for producers and consumers. A single entry, with an empty name.
+        Fence = "fence",
     }
 }
 

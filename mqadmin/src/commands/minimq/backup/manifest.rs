@@ -83,12 +83,14 @@ impl Run {
         let compressed = storage
             .get_verified(&name, METADATA_LENGTH_RANGE, self.queue_list_checksum)
             .await?;
-        let plain = CompressionType::Zlib.decompress(&compressed, MAX_QUEUE_LIST_BYTES);
-        plain
-            .ok()
-            .and_then(|plain| String::from_utf8(plain).ok())
+        unpack_queue_list(&compressed)
             .ok_or_else(|| storage.corruption_error(&name, "cannot be unpacked"))
     }
+}
+
+pub(super) fn unpack_queue_list(compressed: &[u8]) -> Option<String> {
+    let plain = CompressionType::Zlib.decompress(compressed, MAX_QUEUE_LIST_BYTES);
+    String::from_utf8(plain.ok()?).ok()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

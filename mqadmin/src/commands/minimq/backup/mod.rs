@@ -1,4 +1,5 @@
-//! The commands `backup`, which copies a running broker's data, and `restore`, which builds a store from the copy.
+//! The commands `backup`, which copies a running broker's data, and `restore`, which builds a store from the copy. A
+//! `standby` does both at once.
 //! `docs/internals/backup-format.md` describes the files of a backup.
 
 mod encryption;
@@ -7,6 +8,8 @@ mod folder;
 mod manifest;
 mod records;
 mod restore;
+mod source;
+pub(crate) mod standby;
 mod take;
 mod users;
 

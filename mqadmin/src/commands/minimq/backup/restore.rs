@@ -43,7 +43,7 @@ const UNFINISHED_ENTRIES: [&str; 12] = [
     UNFINISHED_LOG,
 ];
 
-fn store_failure(error: StoreError) -> Failure {
+pub(super) fn store_failure(error: StoreError) -> Failure {
     Failure::Refused(error.to_string())
 }
 
@@ -62,6 +62,23 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     (*before.unwrap_or(&runs[first_later]), runs[first_later])
 }
 
+/// Fails unless the folder is empty, except for the leftovers of an interrupted restore.
+pub(super) fn require_empty(root: &Path) -> Result<(), Failure> {
+    let was_interrupted = root.join(UNFINISHED_LOG).is_dir();
+    let expected: &[&str] = if was_interrupted {
+        &UNFINISHED_ENTRIES
+    } else {
+        &[]
+    };
+    match find_unexpected_entry(root, expected)? {
+        None => Ok(()),
+        Some(name) => Err(Failure::Refused(format!(
+            "{} is not empty, it has {name}: restore into an empty or a new folder",
+            root.display()
+        ))),
+    }
+}
+
 pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     let passphrase = read_passphrase(&args.users)?;
     let (storage, root, until) = (
@@ -69,21 +86,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         Path::new(&args.dir),
         args.until.as_ref().map(|time| time.ms),
     );
-    // The folder must be empty, except for the leftovers of an interrupted restore.
-    let was_interrupted = root.join(UNFINISHED_LOG).is_dir();
-    if let Some(name) = find_unexpected_entry(
-        root,
-        if was_interrupted {
-            &UNFINISHED_ENTRIES
-        } else {
-            &[]
-        },
-    )? {
-        return Err(Failure::Refused(format!(
-            "{} is not empty, it has {name}: restore into an empty or a new folder",
-            root.display()
-        )));
-    }
+    require_empty(root)?;
     // Choose the range of the log, and check that the backup has all of it.
     let manifest = Manifest::read(&storage).await?;
     let manifest = manifest.ok_or_else(|| {
@@ -153,13 +156,25 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         if cx.dry_run { "would have" } else { "has" },
     );
     Ok(Report::new(json)
-        .line(format!("{root} {verb} {broker} as it was at {}, with {} of log", text::time(time), text::size((end - base.log_start) as u64)))
-        .line(format!("For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The others start empty."))
-        .line(format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."))
-        .line("The first start reads the whole log.")
+        .line(format!(
+            "{root} {verb} {broker} as it was at {}, with {} of log",
+            text::time(time),
+            text::size((end - base.log_start) as u64)
+        ))
+        .lines(how_to_start(&root, broker))
         .line(about_users)
         .with_warnings(corruption_warning(corrupt_ranges))
         .with_warnings(stale_users_warning))
+}
+
+pub(super) fn how_to_start(root: &impl std::fmt::Display, broker: &str) -> [String; 3] {
+    [
+        format!(
+            "For nodes: it belongs at minimq-data/{broker} on the first machine of --peers, or below its --data. The others start empty."
+        ),
+        format!("For mqbroker: set brokerName={broker} and storePathRootDir={root}."),
+        "The first start reads the whole log.".to_owned(),
+    ]
 }
 
 async fn describe_users(
@@ -185,7 +200,7 @@ async fn describe_users(
 
 /// Removes the files of an unfinished restore. The unfinished log is removed last, because its presence keeps brokers
 /// from opening the store.
-fn remove_unfinished(root: &Path) {
+pub(super) fn remove_unfinished(root: &Path) {
     for path in UNFINISHED_ENTRIES.map(|name| root.join(name)) {
         let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
     }
@@ -212,10 +227,7 @@ async fn write_store(
         Some(until) => end_offset_at(root, &store, until, (base, last))?,
         None => last.log_end,
     };
-    // Build the store's list of consume queues and topic deletions. The queues come from `base`, where the log starts,
-    // and the deletions up to `end` from both runs. The last argument says whether to include the queues.
-    let queue_list =
-        catalogue_until(&queue_lists[0], end, true) + &catalogue_until(&queue_lists[1], end, false);
+    let queue_list = join_queue_lists(&queue_lists, end);
     if let Some(users) = users {
         users.write_to_store(root)?;
     }
@@ -223,6 +235,12 @@ async fn write_store(
         .finish(end, &queue_list)
         .map(|()| end)
         .map_err(store_failure)
+}
+
+/// The queue list of a store whose log ends at `end`. The queues come from the list of the log's start, and the
+/// deletions of topics also from the newest list.
+pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> String {
+    catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
 }
 
 /// Reads and verifies the parts of the log, and passes each one's offset and bytes to `on_part`, in order.

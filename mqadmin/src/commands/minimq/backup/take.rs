@@ -21,43 +21,29 @@ use bytes::{Buf, Bytes};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use minimq_protocol::Command;
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD};
+use minimq_protocol::code::request;
+use minimq_protocol::header::{BeginBackupResponse, ReadLogRequest};
+use minimq_protocol::internal::{BACKED_UP_FIELD, UNCONFIRMED_FIELD};
 use serde_json::json;
 
 use super::files::BackupStorage;
 use super::manifest::{self, Manifest, Part, Run};
 use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
+use super::source::{PART_BYTES, Source};
 use super::users::Users;
 use super::{BackupArgs, MAX_CONCURRENT_PARTS, progress_bar, read_passphrase};
 use crate::connection::context::Context;
-use crate::connection::target::broker_of_only_set;
 use crate::failure::Failure;
 use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::Outcome;
 
-/// The maximum length of a part. Longer parts would not make a backup faster.
-const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
 /// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
 /// saves less often: only when the unsaved parts are 1/256 of all parts in the file.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the part files in the backup's folder `log`, by file name.
 type Listing = BTreeMap<String, u64>;
-
-async fn send_request(cx: &Context, addr: &str, request: Command) -> Result<Command, Failure> {
-    cx.admin
-        .read_for_backup(addr, request)
-        .await
-        .map_err(|error| match error.code() {
-            Some(response::REQUEST_CODE_NOT_SUPPORTED) => Failure::Refused(format!(
-                "{addr} makes no backups: it must be a broker of mini-MQ 0.1.2 or later"
-            )),
-            _ => error.into(),
-        })
-}
 
 fn has_complete_file(listing: &Listing, part: &Part) -> bool {
     listing.get(&part.name()) == Some(&part.length())
@@ -73,8 +59,7 @@ struct Copied {
 
 /// The state of one run.
 struct Copier<'a> {
-    cx: &'a Context,
-    addr: &'a str,
+    source: &'a Source<'a>,
     /// The broker's description of its log at the start of the run.
     log_info: BeginBackupResponse<'a>,
     storage: &'a BackupStorage,
@@ -89,20 +74,6 @@ impl Copier<'_> {
 
     fn empty_manifest(&self) -> Manifest {
         Manifest::empty(self.log_info.broker_name, self.log_info.file_size)
-    }
-
-    async fn read_log(&self, range: Range<i64>) -> Result<Bytes, Failure> {
-        let (offset, length) = (range.start, range.end - range.start);
-        let request = Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length });
-        let bytes = send_request(self.cx, self.addr, request).await?.body;
-        if bytes.len() as i64 != length {
-            return Err(Failure::Refused(format!(
-                "{} has sent {} bytes of its log in place of {length}",
-                self.addr,
-                bytes.len()
-            )));
-        }
-        Ok(bytes)
     }
 
     /// Returns a reason if the parts in `manifest` do not come from the broker's current log, so that new parts cannot
@@ -132,7 +103,9 @@ impl Copier<'_> {
         let parts = manifest.parts_in(self.log_range());
         let stretches = parts.chunk_by(|previous, next| previous.to == next.from);
         for part in stretches.flat_map(|stretch| stretch.iter().rev().take(2)) {
-            if Part::from_bytes(part.from, &self.read_log(part.from..part.to).await?) != *part {
+            if Part::from_bytes(part.from, &self.source.read_log(part.from..part.to).await?)
+                != *part
+            {
                 return Ok(Some(
                     "the broker's log differs from it, as it does after a restore or the loss of messages".to_owned(),
                 ));
@@ -188,7 +161,7 @@ impl Copier<'_> {
     /// Copies a range of the log, normally as one part. If a file with other content already has that part's name, the
     /// range is split into shorter parts.
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
-        let bytes = self.read_log(range.clone()).await?;
+        let bytes = self.source.read_log(range.clone()).await?;
         let mut rest = bytes.clone();
         let (mut parts, mut new_bytes) = (Vec::new(), 0);
         let mut length = rest.len();
@@ -281,7 +254,8 @@ impl Copier<'_> {
             copied += new_bytes;
             let corrupt_before = checker.corrupt_ranges().len();
             checker.push(&bytes);
-            self.fail_if_repairable(&checker.corrupt_ranges()[corrupt_before..])
+            self.source
+                .fail_if_repairable(&checker.corrupt_ranges()[corrupt_before..])
                 .await?;
             unchecked.extend(parts);
             let parts =
@@ -298,37 +272,6 @@ impl Copier<'_> {
             .corrupt_ranges
             .extend_from_slice(checker.corrupt_ranges());
         Ok(copied)
-    }
-
-    /// Stops the run at corruption that the broker may still repair, and asks the broker to repair the first such
-    /// range. Parts are never copied twice, so the backup would otherwise keep the corrupt bytes forever. Ranges that
-    /// the broker has given up on are accepted.
-    async fn fail_if_repairable(&self, corrupt_ranges: &[Range<i64>]) -> Result<(), Failure> {
-        if corrupt_ranges.is_empty() {
-            return Ok(());
-        }
-        let unrepairable = self.cx.admin.damaged_records(self.addr).await?.records;
-        let may_be_repairable = |at: &i64| {
-            !unrepairable
-                .iter()
-                .any(|range| (range.from..range.to).contains(at))
-        };
-        let Some(offset) = corrupt_ranges
-            .iter()
-            .map(|range| range.start)
-            .find(may_be_repairable)
-        else {
-            return Ok(());
-        };
-        // `CORRUPT_FIELD` turns this one-byte read into a report of the corruption.
-        let request =
-            Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        send_request(self.cx, self.addr, request.with_ext(CORRUPT_FIELD, "true")).await?;
-        Err(Failure::Refused(format!(
-            "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
-             else to give it up: run the command again in a few seconds, or back up another member of the set",
-            self.addr
-        )))
     }
 
     /// Fails if the file of a part is missing or has the wrong length, because a restore of this run would fail. The
@@ -362,7 +305,7 @@ impl Copier<'_> {
         if !manifest.is_valid() || !manifest.gaps(self.log_range()).is_empty() {
             return Err(Failure::Refused(format!(
                 "the log of {} does not fit the runs in {}. The backup is unchanged; begin a new one in another place",
-                self.addr, self.storage
+                self.source.addr, self.storage
             )));
         }
         // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
@@ -378,12 +321,10 @@ impl Copier<'_> {
         let offset = self.log_info.end - 1;
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        let answer = send_request(
-            self.cx,
-            self.addr,
-            request.with_ext(BACKED_UP_FIELD, "true"),
-        )
-        .await;
+        let answer = self
+            .source
+            .ask(request.with_ext(BACKED_UP_FIELD, "true"))
+            .await;
         answer.map(drop).map_err(|failure| {
             format!(
                 "the backup is complete, but the broker's metrics do not show it: {}",
@@ -410,16 +351,22 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     if let Some(data) = &args.apart_from {
         storage.ensure_other_file_system(data)?;
     }
-    let addr = match &args.broker {
-        Some(broker) => cx.broker_addr(broker).await?,
-        None => broker_of_only_set(cx).await?,
-    };
+    let source = Source::find(cx, args.broker.as_deref()).await?;
+    let addr = &source.addr;
     let previous_manifest = Manifest::read(&storage).await?;
     if previous_manifest.is_none() {
         storage.ensure_no_foreign_files()?;
     }
     // The answer's header has the range of the log, and its body the compressed list of consume queues.
-    let answer = send_request(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
+    let answer = source.ask(Command::request(request::BEGIN_BACKUP)).await?;
+    let unconfirmed = answer.ext.contains(UNCONFIRMED_FIELD).then(|| {
+        format!("the other members have not confirmed the end of the log of {addr}, so a failover may remove it")
+    });
+    if let Some(why) = unconfirmed.as_ref().filter(|_| previous_manifest.is_some()) {
+        return Err(Failure::Refused(format!(
+            "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's messages with a new backup"
+        )));
+    }
     let log_info = answer
         .header()
         .ok()
@@ -428,7 +375,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         })
         .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
     let users = match &passphrase {
-        Some(_) => Some(Users::fetch(cx, &addr, log_info.time).await?),
+        Some(_) => Some(Users::fetch(cx, addr, log_info.time).await?),
         None => None,
     };
     let _lock = if cx.dry_run {
@@ -437,8 +384,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         storage.lock_folder()?
     };
     let copier = Copier {
-        cx,
-        addr: &addr,
+        source: &source,
         log_info,
         storage: &storage,
         listing: storage.list_lengths("log").await?,
@@ -507,6 +453,9 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": users.is_some(), "damaged": corruption_json(&progress.corrupt_ranges) });
     let report = Report::new(json)
         .with_warnings(corruption_warning(&progress.corrupt_ranges))
+        .with_warnings(
+            unconfirmed.map(|why| format!("{why}: later runs may have to begin a new backup")),
+        )
         .with_warnings(notify_error);
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")

@@ -67,6 +67,18 @@ impl Users {
         }
     }
 
+    /// The users that `write_to_store` has put into a store, if any.
+    pub(super) fn read_from_store(root: &Path, time: i64) -> Result<Option<Self>, Failure> {
+        let path = root.join(STORE_FOLDER).join(USERS_FILE);
+        match std::fs::read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            read => {
+                let json = read.map_err(cannot("read", path.display()))?.into();
+                Ok(Some(Self { time, json }))
+            }
+        }
+    }
+
     pub(super) async fn save(
         &self,
         storage: &BackupStorage,

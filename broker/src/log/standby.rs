@@ -1,0 +1,69 @@
+//! A master's view of its *standby*, the copy of the set at a second site. The catalog says whether there is one.
+
+use std::time::Duration;
+
+use minimq_common::clock::Clock;
+
+use crate::base::Mutex;
+
+use super::Log;
+
+/// A standby reports each second. A failover or a short break of the link delays it by less than this.
+const MAX_LAG: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy)]
+enum Known {
+    /// The standby has not reported since this broker became master.
+    SilentSince(i64),
+    /// The standby has all that was acknowledged by this time.
+    CopiedUntil(i64),
+}
+
+pub(crate) struct StandbyWatch {
+    clock: Clock,
+    known: Mutex<Known>,
+}
+
+impl StandbyWatch {
+    pub(super) fn new(clock: Clock) -> Self {
+        let known = Mutex::new(Known::SilentSince(clock.now_ms()));
+        Self { clock, known }
+    }
+
+    pub(crate) fn on_become_master(&self) {
+        *self.known.lock() = Known::SilentSince(self.clock.now_ms());
+    }
+
+    pub(crate) fn record_copy(&self, time_ms: i64) {
+        *self.known.lock() = Known::CopiedUntil(time_ms);
+    }
+}
+
+impl Log {
+    pub(crate) fn has_standby(&self) -> bool {
+        let config = self.config.get();
+        let entry = self.tables().catalog.broker_set(&config.broker.broker_name);
+        entry.is_some_and(|entry| entry.has_standby)
+    }
+
+    /// The age of the standby's copy. `None` on a slave, without a standby, and once a fence has ended the copying.
+    pub(crate) fn standby_lag(&self) -> Option<Duration> {
+        if self.config.get().is_slave() || self.catch_up.is_fenced() || !self.has_standby() {
+            return None;
+        }
+        let (Known::SilentSince(time_ms) | Known::CopiedUntil(time_ms)) =
+            *self.standby.known.lock();
+        let lag_ms = self.clock.now_ms().saturating_sub(time_ms).max(0);
+        Some(Duration::from_millis(lag_ms as u64))
+    }
+
+    pub(crate) fn standby_problem(&self) -> Option<String> {
+        let seconds = self.standby_lag().filter(|lag| *lag > MAX_LAG)?.as_secs();
+        Some(match *self.standby.known.lock() {
+            Known::SilentSince(_) => format!(
+                "the standby has not reported in the {seconds} s since this broker became master"
+            ),
+            Known::CopiedUntil(_) => format!("the standby is {seconds} s behind"),
+        })
+    }
+}

@@ -1,0 +1,275 @@
+//! One *round* of a standby: asks the master for the range of its log, copies and checks what is new, syncs it, and
+//! deletes the files that the master has deleted.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use minimq_protocol::Command;
+use minimq_protocol::code::request;
+use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
+use minimq_store::backup::Restoring;
+
+use super::super::MAX_CONCURRENT_PARTS;
+use super::super::folder::Lock;
+use super::super::manifest::is_valid_log_range;
+use super::super::records::{Position, RecordChecker, corruption_warning};
+use super::super::restore::store_failure;
+use super::super::source::{PART_BYTES, Source};
+use super::super::users::Users;
+use super::state::{Complete, StandbyFolder, State};
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::report::warn;
+use crate::output::text;
+
+/// A long round saves and prints its progress this often.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+/// How much of the copy's end is compared with the source. Logs that have diverged never match again.
+const COMPARED_BYTES: i64 = 4096;
+
+pub(super) enum RoundFailure {
+    /// A later round may succeed.
+    Passing(Failure),
+    /// The copy cannot be continued from this source.
+    Final(Failure),
+}
+
+impl From<Failure> for RoundFailure {
+    fn from(failure: Failure) -> Self {
+        Self::Passing(failure)
+    }
+}
+
+/// Divides a range of the log into parts that lie within one file each.
+pub(super) fn parts(range: Range<i64>, file_size: i64) -> impl Iterator<Item = Range<i64>> {
+    let part_from = move |from: i64| {
+        let file_end = from - from % file_size + file_size;
+        (from < range.end).then(|| from..(from + PART_BYTES).min(file_end).min(range.end))
+    };
+    std::iter::successors(part_from(range.start), move |part| part_from(part.end))
+}
+
+pub(super) struct Follower<'f> {
+    folder: &'f StandbyFolder,
+    _lock: Lock,
+    /// The set or broker that the user has named.
+    broker: Option<&'f str>,
+    /// `None` at first, and after a failure, which leaves unknown what is on disk.
+    open: Option<OpenCopy>,
+}
+
+struct OpenCopy {
+    /// As it is saved.
+    state: State,
+    log: Restoring,
+    /// The source's answer in the last round. `None` makes the next one fetch the queue list and the users.
+    last_range: Option<LogRange>,
+}
+
+impl<'f> Follower<'f> {
+    pub(super) fn new(folder: &'f StandbyFolder, broker: Option<&'f str>) -> Result<Self, Failure> {
+        Ok(Self {
+            _lock: folder.lock()?,
+            folder,
+            broker,
+            open: None,
+        })
+    }
+
+    /// Returns the range that the copy has reached.
+    pub(super) async fn round(&mut self, cx: &Context) -> Result<LogRange, RoundFailure> {
+        let open = match self.open.take() {
+            Some(open) => Some(open),
+            None => self.reopen().map_err(RoundFailure::Final)?,
+        };
+        let set = open.as_ref().map(|open| open.state.set.as_str());
+        let source = Source::find(cx, self.broker.or(set)).await?;
+        let (range, queue_list) = ask_for_range(&source, open.as_ref()).await?;
+        if let Some(set) = set.filter(|set| *set != range.set) {
+            return Err(RoundFailure::Final(Failure::Usage(format!(
+                "{} is a copy of {set}, not of {}: correct -b, or choose another folder",
+                self.folder.root.display(),
+                range.set
+            ))));
+        }
+        // A first copy that retention has overtaken is of no use, and begins again.
+        let open =
+            open.filter(|open| open.state.complete.is_some() || open.state.end >= range.first);
+        let mut open = match open {
+            Some(open) => open,
+            None => self.begin(&range, &queue_list)?,
+        };
+        if let Some(why) = self.find_mismatch(&source, &open.state, &range).await? {
+            return Err(RoundFailure::Final(Failure::Refused(format!(
+                "{} cannot follow {}: {why}. The copy is unchanged, and can still be promoted with --force. To follow this source, begin in an \
+                 empty folder",
+                self.folder.root.display(),
+                source.addr
+            ))));
+        }
+        if !queue_list.is_empty() {
+            open.state.newest_list = self.folder.save_queue_list(&queue_list)?;
+        }
+        if range.users.is_some()
+            && open
+                .last_range
+                .as_ref()
+                .is_none_or(|last| last.users != range.users)
+        {
+            let users = Users::fetch(cx, &source.addr, range.time).await?;
+            users.write_to_store(&self.folder.root)?;
+        }
+        self.copy(&source, &mut open, range.end).await?;
+        // Only now does the copy have the snapshot and the moved timers that have let the source delete its old files.
+        if range.first > open.state.first {
+            (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
+        }
+        open.state.complete = Some(Complete {
+            time: range.time,
+            cluster: range.cluster.clone(),
+            catalog: range.catalog.clone(),
+        });
+        self.save(&mut open, range.end)?;
+        if !queue_list.is_empty() {
+            open.log = self.folder.resume(&open.state)?;
+        }
+        open.last_range = Some(range.clone());
+        self.open = Some(open);
+        Ok(range)
+    }
+
+    fn reopen(&self) -> Result<Option<OpenCopy>, Failure> {
+        let Some(state) = self.folder.read()? else {
+            return Ok(None);
+        };
+        let log = self.folder.resume(&state)?;
+        Ok(Some(OpenCopy {
+            state,
+            log,
+            last_range: None,
+        }))
+    }
+
+    fn begin(&self, range: &LogRange, queue_list: &[u8]) -> Result<OpenCopy, Failure> {
+        Restoring::begin(
+            &self.folder.root,
+            range.file_size,
+            (range.first, range.first),
+        )
+        .map_err(store_failure)?;
+        let queue_list = self.folder.save_queue_list(queue_list)?;
+        let state = State::empty(range.set.clone(), range.file_size, range.first, queue_list);
+        self.folder.save(&state)?;
+        let log = self.folder.resume(&state)?;
+        Ok(OpenCopy {
+            state,
+            log,
+            last_range: None,
+        })
+    }
+
+    /// Why the source's log does not continue the copy, if so.
+    async fn find_mismatch(
+        &self,
+        source: &Source<'_>,
+        state: &State,
+        range: &LogRange,
+    ) -> Result<Option<String>, Failure> {
+        let end = state.end;
+        let why = if state.file_size != range.file_size {
+            "the files of the log have another size now".to_owned()
+        } else if end > range.end {
+            format!(
+                "it goes up to offset {end}, and the source's log only to {}",
+                range.end
+            )
+        } else if end < range.first {
+            format!(
+                "it ends at offset {end}, and the source has deleted its log up to {}",
+                range.first
+            )
+        } else {
+            let last_file = (end - 1) - (end - 1) % state.file_size;
+            let tail = (end - COMPARED_BYTES)
+                .max(last_file)
+                .max(state.first)
+                .max(range.first)..end;
+            let own = || {
+                Restoring::read(&self.folder.root, state.file_size, tail.clone())
+                    .map_err(store_failure)
+            };
+            if tail.is_empty() || source.read_log(tail.clone()).await? == own()? {
+                return Ok(None);
+            }
+            "the source's log differs from it, as it does after a restore or the loss of messages"
+                .to_owned()
+        };
+        Ok(Some(why))
+    }
+
+    async fn copy(
+        &self,
+        source: &Source<'_>,
+        open: &mut OpenCopy,
+        end: i64,
+    ) -> Result<(), Failure> {
+        let (start, file_size) = (open.state.end, open.state.file_size);
+        let mut checker = RecordChecker::new(file_size, start..end, Position::AtRecordStart);
+        let mut reads = stream::iter(parts(start..end, file_size))
+            .map(async |part| Ok::<_, Failure>((part.start, source.read_log(part).await?)))
+            .buffered(MAX_CONCURRENT_PARTS);
+        let mut last_progress = Instant::now();
+        while let Some((offset, bytes)) = reads.try_next().await? {
+            let known_damage = checker.corrupt_ranges().len();
+            checker.push(&bytes);
+            source
+                .fail_if_repairable(&checker.corrupt_ranges()[known_damage..])
+                .await?;
+            open.log.write(offset, &bytes).map_err(store_failure)?;
+            // A file ends with padding, by which `find_mismatch` could not tell two logs apart.
+            let checked = checker.checked_end();
+            if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
+                self.save(open, checked)?;
+                let [done, all] = [checked, end].map(|offset| text::size((offset - start) as u64));
+                warn(&format!("catching up: {done} of {all}"));
+                last_progress = Instant::now();
+            }
+        }
+        if let Some(damage) = corruption_warning(checker.corrupt_ranges()) {
+            warn(&format!("warning: {damage}"));
+        }
+        Ok(())
+    }
+
+    fn save(&self, open: &mut OpenCopy, end: i64) -> Result<(), Failure> {
+        if end > open.state.end {
+            open.log.sync().map_err(store_failure)?;
+        }
+        open.state.end = end;
+        self.folder.save(&open.state)
+    }
+}
+
+/// Returns the range of the source's log, and its compressed queue list, which is empty if the copy needs no new one.
+async fn ask_for_range(
+    source: &Source<'_>,
+    open: Option<&OpenCopy>,
+) -> Result<(LogRange, Bytes), Failure> {
+    let mut report = StandbyReport::default();
+    if let Some(open) = open {
+        report.time = open.state.complete.as_ref().map(|complete| complete.time);
+        if let Some(last) = &open.last_range {
+            (report.first, report.deletions) = (Some(open.state.first), last.deletions);
+        }
+    }
+    let request = Command::request(request::FOLLOW_LOG).with_body(report.to_wire());
+    let answer = source.ask(request).await?;
+    let range =
+        LogRange::from_json(answer.ext.get(RANGE_FIELD).unwrap_or_default().as_bytes()).ok();
+    let range = range.filter(|range| is_valid_log_range(range.file_size, range.first..range.end));
+    let range = range
+        .ok_or_else(|| Failure::Refused(format!("the answer of {} is damaged", source.addr)))?;
+    Ok((range, answer.body))
+}

@@ -1,0 +1,79 @@
+//! `mqadmin cluster fence`, which closes a site because a second one takes over.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::connection::context::Context;
+use crate::connection::target::cluster_or_only;
+use crate::failure::{Failure, FailureKind};
+use crate::operations::catalog::fence::{Fence, set_fence, sets_behind_fence};
+use crate::output::report::{Report, warn};
+use crate::syntax::command::{CommandSpec, Outcome, Run};
+
+/// An old site that returns serves until it is fenced, so the pause between attempts is short.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+pub(super) const FENCE: CommandSpec = CommandSpec {
+    name: "cluster fence",
+    about: "Close this site for sends, deliveries and timers, or open it again",
+    example: "cluster fence --undo",
+    confirmation: Some("decides whether this site serves applications. Never let two sites serve"),
+    run: &Run::of(fence),
+};
+
+#[derive(Args)]
+struct FenceArgs {
+    /// The cluster; needed only if there are several
+    #[arg(short, long = "clusterName", alias = "cluster")]
+    cluster: Option<String>,
+    /// Opens the site again
+    #[arg(long)]
+    undo: bool,
+    /// Only the site whose catalog has this id, as `cluster status` and `standby promote` print it
+    #[arg(long, value_name = "ID")]
+    catalog: Option<String>,
+    /// Tries until the site answers and is closed
+    #[arg(long, requires = "catalog", conflicts_with = "undo")]
+    wait: bool,
+}
+
+async fn fence(cx: &Context, args: &FenceArgs) -> Outcome {
+    let mut outcome = attempt(cx, args).await;
+    let mut printed = String::new();
+    while args.wait {
+        let why = match &outcome {
+            Ok(report) if report.failures().is_empty() => break,
+            Err(failure) if failure.kind() == FailureKind::Usage => break,
+            Ok(report) => report.failures().join("; "),
+            Err(failure) => failure.describe(),
+        };
+        if why != printed {
+            warn(&format!("waiting: {why}"));
+            printed = why;
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+        outcome = attempt(&cx.reconnect().await?, args).await;
+    }
+    outcome
+}
+
+async fn attempt(cx: &Context, args: &FenceArgs) -> Result<Report, Failure> {
+    let cluster = cluster_or_only(cx, args.cluster.as_deref()).await?;
+    let (fence, state) = if args.undo {
+        (Fence::Down, "open")
+    } else {
+        (Fence::Up, "fenced")
+    };
+    let version = set_fence(cx, &cluster, args.catalog.as_deref(), fence).await?;
+    let report =
+        Report::new(json!({ "cluster": cluster, "catalog": version.id, "fenced": !args.undo }));
+    let site = format!("the site of catalog {}", version.id);
+    if cx.dry_run {
+        return Ok(report.line(format!("{site} would be {state}")));
+    }
+    let behind = sets_behind_fence(cx, &cluster, &version).await?;
+    let result = behind.is_empty().then(|| format!("{site} is {state}"));
+    Ok(report.lines(result).with_failures(behind))
+}

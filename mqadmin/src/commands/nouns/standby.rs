@@ -1,0 +1,47 @@
+//! The verbs of `mqadmin standby`.
+
+use super::{Noun, Verb};
+use crate::commands::minimq::backup::standby::{describe, drill, follow, forget, promote};
+use crate::syntax::command::{CommandSpec, Mode, Run};
+
+pub(super) const NOUN: Noun = Noun {
+    name: "standby",
+    synonyms: &["standbys"],
+    verbs: &[
+        Verb::Command(CommandSpec {
+            name: "standby follow",
+            about: "Keep a current copy of a broker set in a folder at a second site",
+            example: "standby follow minimq-data/broker-a",
+            confirmation: None,
+            run: &Run::in_mode(Mode::Endless("--once"), follow),
+        }),
+        Verb::Command(CommandSpec {
+            name: "standby describe",
+            about: "Show how far a standby's folder reaches",
+            example: "standby describe minimq-data/broker-a",
+            confirmation: None,
+            run: &Run::offline(describe),
+        }),
+        Verb::Command(CommandSpec {
+            name: "standby drill",
+            about: "Make a store of a standby for a trial, and leave both sites as they are",
+            example: "standby drill minimq-data/broker-a drill/broker-a",
+            confirmation: None,
+            run: &Run::offline(drill),
+        }),
+        Verb::Command(CommandSpec {
+            name: "standby promote",
+            about: "Fence the first site, copy the rest, and make the standby a broker's store",
+            example: "standby promote minimq-data/broker-a",
+            confirmation: Some("closes the first site for all applications"),
+            run: &Run::of(promote),
+        }),
+        Verb::Command(CommandSpec {
+            name: "standby forget",
+            about: "Tell a set that it no longer has a standby",
+            example: "standby forget -b broker-a",
+            confirmation: None,
+            run: &Run::of(forget),
+        }),
+    ],
+};

@@ -1,0 +1,91 @@
+//! Closes a site for producers and consumers, or opens it again.
+
+use std::time::Duration;
+
+use minimq_protocol::internal::catalog::entries::{FenceEntry, SetState};
+use minimq_protocol::internal::catalog::map::Version;
+use minimq_protocol::internal::catalog::setting::Kind;
+use tokio::time::{Instant, sleep};
+
+use super::edit_catalog;
+use crate::connection::context::Context;
+use crate::failure::Failure;
+use crate::output::text;
+use crate::queries::catalog::{SetStatus, set_statuses};
+
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fence {
+    Up,
+    Down,
+}
+
+/// Records the fence in the catalog. `catalog` is the id that the catalog must have: both sites may have had the same
+/// address, and they have the same key and cluster name.
+pub(crate) async fn set_fence(
+    cx: &Context,
+    cluster: &str,
+    catalog: Option<&str>,
+    fence: Fence,
+) -> Result<Version, Failure> {
+    edit_catalog(cx, cluster, |content, edits| {
+        let id = &content.version.id;
+        if let Some(wanted) = catalog.filter(|wanted| wanted != id) {
+            return Err(Failure::Usage(format!(
+                "nothing is changed, because this site has the catalog {id}, not {wanted}: give -n the old site's own addresses"
+            )));
+        }
+        edits.is_urgent = true;
+        match fence {
+            Fence::Up => {
+                let new = FenceEntry {
+                    at_ms: text::now_ms(),
+                    ..FenceEntry::default()
+                };
+                edits.set("", &content.get("")?.unwrap_or(new));
+            }
+            Fence::Down => edits.remove(Kind::Fence, ""),
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Waits until the masters have applied `version` of the catalog. Returns a reason for each set that has not.
+pub(crate) async fn sets_behind_fence(
+    cx: &Context,
+    cluster: &str,
+    version: &Version,
+) -> Result<Vec<String>, Failure> {
+    let deadline = Instant::now() + cx.common.timeout.unwrap_or(APPLY_TIMEOUT);
+    loop {
+        let sets = set_statuses(cx, cluster).await?;
+        let behind = Vec::from_iter(sets.iter().filter_map(|set| why_behind(set, version)));
+        if behind.is_empty() || Instant::now() >= deadline {
+            return Ok(behind);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn why_behind(set: &SetStatus, version: &Version) -> Option<String> {
+    let is_current =
+        |applied: &Version| applied.id == version.id && applied.revision >= version.revision;
+    let why = match &set.report {
+        _ if set.state == Some(SetState::Retired) => return None,
+        Ok(report) if report.applied.as_ref().is_some_and(is_current) => {
+            report.pending.get(&Kind::Fence.key(""))?.clone()
+        }
+        Ok(report) => report
+            .trouble
+            .clone()
+            .unwrap_or_else(|| "it is behind the catalog".to_owned()),
+        Err(why) => why.clone(),
+    };
+    Some(format!(
+        "the catalog has the change, but {} has not applied it: {why}",
+        set.name
+    ))
+}
