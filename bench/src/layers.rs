@@ -51,6 +51,8 @@ const ORDER: Order = Order(&[
     "nodes/baselines",
     "nodes/parts",
     "nodes/large",
+    "nodes/link",
+    "nodes/standby",
     "nodes/replicas",
     "nodes",
     "tests",

@@ -1,7 +1,7 @@
 //! Three `minimq node` processes with a key, and so with TLS and users. Requests are signed by their administrator.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::time::Duration;
 
@@ -22,13 +22,16 @@ use crate::topic::{master_in_route, route_request};
 
 const ADMIN: &str = "admin";
 /// The name of the broker set, and so of a topic that always exists.
-const SET: &str = "broker-a";
+pub(super) const SET: &str = "broker-a";
 // Distances from a node's first port (docs/reference/nodes.md).
+const PROXY_PORT: u16 = 4;
 const BROKER_PORT: u16 = 10;
 const METRICS_PORT: u16 = 15;
 
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Server>,
+    program: PathBuf,
+    key: PathBuf,
     password: String,
     /// Declared last, so that its folder is removed after the nodes have ended.
     _launcher: Launcher,
@@ -41,6 +44,22 @@ impl Cluster {
             launcher.folder().join("cluster.key"),
         );
         let password = create_key(&program, &key)?;
+        let mut cluster = Self::spawn(program, key, password, launcher)?;
+        cluster.wait_until_ready()?;
+        // The scrub's first pass would otherwise disturb only the first round. The next pass begins minutes later.
+        wait_for("the first pass of the scrub", || {
+            ensure!(!cluster.counters("store.scrub_passes")?.contains(&0));
+            Ok(())
+        })?;
+        Ok(cluster)
+    }
+
+    fn spawn(
+        program: PathBuf,
+        key: PathBuf,
+        password: String,
+        launcher: Launcher,
+    ) -> anyhow::Result<Self> {
         // Nodes listen only on loopback if all their peers do.
         let peers = launcher.addrs().map(|addr| addr.to_string()).join(",");
         let mut nodes = Vec::new();
@@ -58,18 +77,43 @@ impl Cluster {
             command.args(NO_DISK_LIMITS.iter().flat_map(|pair| ["--set", pair]));
             nodes.push(launcher.spawn(command, addr)?);
         }
-        let mut cluster = Self {
+        Ok(Self {
             nodes,
+            program,
+            key,
             password,
             _launcher: launcher,
-        };
-        cluster.wait_until_ready()?;
-        // The scrub's first pass would otherwise disturb only the first round. The next pass begins minutes later.
-        wait_for("the first pass of the scrub", || {
-            ensure!(!cluster.counters("store.scrub_passes")?.contains(&0));
-            Ok(())
-        })?;
-        Ok(cluster)
+        })
+    }
+
+    /// Starts three more nodes with the same key, as at a second site, and does not wait for them.
+    pub(super) fn spawn_twin(&self, launcher: Launcher) -> anyhow::Result<Self> {
+        Self::spawn(
+            self.program.clone(),
+            self.key.clone(),
+            self.password.clone(),
+            launcher,
+        )
+    }
+
+    pub(super) fn gateway(&self) -> SocketAddr {
+        port_above(self.nodes[0].addr, PROXY_PORT)
+    }
+
+    /// A command of `mqadmin`, which reaches the cluster at `addr`.
+    pub(super) fn admin<const N: usize>(&self, addr: SocketAddr, words: [&str; N]) -> Process {
+        let mut command = Process::new(&self.program);
+        command
+            .arg("admin")
+            .args(words)
+            .args(["-n", &addr.to_string()]);
+        command
+            .arg("--credentials")
+            .arg(self.key.with_extension("admin.yml"));
+        command
+            .arg("--tls-ca")
+            .arg(self.key.with_extension("ca.pem"));
+        command
     }
 
     pub(super) fn wait_until_ready(&mut self) -> anyhow::Result<()> {

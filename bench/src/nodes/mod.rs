@@ -1,6 +1,6 @@
 //! Benchmarks of what users deploy: three `minimq node` processes with their defaults, TLS and users.
 //!
-//! `parts` and `large` are the measurements, and `table` prints them. They run the loads of `system` on the nodes of
+//! `parts`, `large` and `standby` are the measurements, and `table` prints them. They run the loads of `system` on the nodes of
 //! `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` runs one round for
 //! `bench/compare/replicas.py`.
 
@@ -8,8 +8,10 @@ mod baselines;
 mod cluster;
 mod large;
 mod launch;
+mod link;
 mod parts;
 mod replicas;
+mod standby;
 mod system;
 mod table;
 
@@ -32,5 +34,8 @@ pub fn run(options: &NodesOptions) -> anyhow::Result<()> {
         NodesPart::Scrub => parts::scrub(options),
         NodesPart::Idle => parts::idle(options),
         NodesPart::Large => large::run(options),
+        NodesPart::Standby => standby::following(options),
+        NodesPart::Promotion => standby::promotion(options),
+        NodesPart::StandbyGrowth => standby::growth(options),
     })
 }

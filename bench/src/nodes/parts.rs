@@ -27,7 +27,7 @@ const SCRUB_TIME_BETWEEN_ROUNDS: Duration = Duration::from_secs(15);
 /// The kernel reports CPU time in steps of 10 ms. Over 10 s and three servers, one step is 0.03 % of a core.
 const IDLE_TIME_FACTOR: u32 = 5;
 
-fn start_nodes(options: &NodesOptions) -> anyhow::Result<Cluster> {
+pub(super) fn start_nodes(options: &NodesOptions) -> anyhow::Result<Cluster> {
     Cluster::start(
         &options.launch.programs,
         Launcher::new(&options.launch, 0, Syncs::Native)?,
@@ -154,7 +154,11 @@ pub(super) fn full_load(options: &NodesOptions) -> anyhow::Result<()> {
     print_beside_jetstream("drain", &metrics, &drains)
 }
 
-fn send_at_rate(cluster: &Cluster, rate: u32, seconds: Duration) -> anyhow::Result<Report> {
+pub(super) fn send_at_rate(
+    cluster: &Cluster,
+    rate: u32,
+    seconds: Duration,
+) -> anyhow::Result<Report> {
     wait_until_idle(&cluster.pids())?;
     checked(send::run(&SendOptions {
         rate: Some(rate),

@@ -70,6 +70,9 @@ pub struct NodesOptions {
     /// Length of each measured part. `idle` takes 5 times as long, and the fixed rate of `large` 35 times.
     #[arg(long, default_value = "2", value_parser = seconds)]
     pub(crate) seconds: Duration,
+    /// Length of the log in `standby-growth`. The three nodes and the standby each have a copy.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) standby_gigabytes: u32,
     #[command(flatten)]
     pub(crate) large: LargeOptions,
 }
@@ -109,4 +112,10 @@ pub(crate) enum NodesPart {
     Idle,
     /// Many topics and connections, and a long log: sends, a failover, a restart, and the replacement of a machine.
     Large,
+    /// The lag of a standby that is 100 ms away, and sends with and without it.
+    Standby,
+    /// A planned promotion of that standby under load, with 1 GB of log.
+    Promotion,
+    /// The standby's memory and CPU while the log grows.
+    StandbyGrowth,
 }
