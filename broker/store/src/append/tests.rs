@@ -60,7 +60,7 @@ fn a_fence_admits_only_the_journal() {
     let (_log, preallocator, appender) = started_at(0);
     while preallocator.prepare_step(0).unwrap() {}
     let is_up = Arc::new(AtomicBool::new(true));
-    let refusal = crate::Refusal {
+    let refusal = crate::error::Refusal {
         path: "/s".into(),
         reason: "fenced".into(),
         until_restart: false,
