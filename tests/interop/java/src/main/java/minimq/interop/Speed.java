@@ -11,7 +11,7 @@ import org.apache.rocketmq.client.producer.*;
 import org.apache.rocketmq.common.message.Message;
 
 /**
- * What sending costs this client, for comparison with `cargo bench -p minimq-client -- send`: asynchronous sends by one producer, so many under way.
+ * What sending costs this client: asynchronous sends by one producer, so many under way.
  * Options `seconds=10`, `under-way=512`, `bytes=1024`, `threads=4` (that send), `warm-up=10` (seconds before the measure, for the compiler).
  */
 final class Speed {
