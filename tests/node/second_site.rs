@@ -150,3 +150,20 @@ fn neither_a_backup_nor_a_standby_goes_on_with_what_a_failover_can_remove() {
         "{rescue:?}"
     );
 }
+
+#[test]
+fn an_idle_master_that_is_cut_off_does_not_call_its_standby_current() {
+    let mut machines = Machines::three();
+    let master = machines.master();
+    let follow = format!(
+        "standby follow {COPY} --once -n {}",
+        machines.address(master)
+    );
+    machines.ok(&follow);
+    for slave in [(master + 1) % 3, (master + 2) % 3] {
+        machines.node(slave).signal(Signal::STOP);
+    }
+    WAIT.until("a refusal", || {
+        machines.run(&follow).err.contains("have not confirmed")
+    });
+}

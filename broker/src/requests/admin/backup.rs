@@ -120,7 +120,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         time,
         is_confirmed,
     } = range_to_copy(broker)?;
-    if !is_confirmed {
+    // A master without a lease may have a successor, and would call the standby current while it lacks messages.
+    if !is_confirmed || !broker.replication.is_in_touch() {
         return Err(not_yet("the slaves have not confirmed the end of the log"));
     }
     // With `ASYNC_FLUSH`, a power cut could otherwise take from the master what the standby has.
