@@ -137,6 +137,8 @@ pub(super) fn following(options: &NodesOptions) -> anyhow::Result<()> {
         } else {
             sites.follower.respawn()?;
         }
+        // The second wait ends with a short round of the standby, so that no backlog counts as the next lag.
+        sites.wait_for_standby()?;
         sites.wait_for_standby()?;
         Ok([P50.of(&[steady])[0], RATE.of(&[highest])[0]])
     })?;
