@@ -41,8 +41,11 @@ struct FenceArgs {
 
 async fn fence(cx: &Context, args: &FenceArgs) -> Outcome {
     let mut outcome = attempt(cx, args).await;
+    if !args.wait {
+        return outcome;
+    }
     let mut printed = String::new();
-    while args.wait {
+    loop {
         let why = match &outcome {
             Ok(report) if report.failures().is_empty() => break,
             Err(failure) if failure.kind() == FailureKind::Usage => break,
