@@ -88,7 +88,7 @@ const RELATED: &[(Suggestion, &[&str])] = &[
     (Suggestion::Command("quota set"), &["limit", "throttle"]),
     (
         Suggestion::Command("broker elect"),
-        &["move-master", "switch-master"],
+        &["elect", "failover", "move-master", "switch-master"],
     ),
 ];
 
