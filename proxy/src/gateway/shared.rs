@@ -110,7 +110,7 @@ impl Gateway {
         let is_open = |topology: Arc<Topology>| topology.sets.values().any(|set| set.is_open);
         let mut topology = self.topology.fresh().await;
         while !topology.is_ok_and(is_open) {
-            tokio::time::sleep(self.timings.report_interval).await;
+            tokio::time::sleep(self.timings.topology_poll).await;
             topology = self.topology.cached();
         }
         tracing::warn!(
