@@ -3,7 +3,7 @@
 
 #[cfg(feature = "proxy")]
 pub(crate) use role::host;
-pub(crate) use role::{INSIDE_BROKER, Running, start};
+pub(crate) use role::{INSIDE_BROKER, Running, dismiss_clients, start};
 
 #[cfg(feature = "proxy")]
 mod role {
@@ -18,6 +18,7 @@ mod role {
     use minimq_proxy::{ProxyConfig, StartError};
 
     pub(crate) use minimq_proxy::Running;
+    pub(crate) use minimq_proxy::internal::dismiss_clients;
 
     /// The callbacks with which `mqbroker --enable-proxy` checks and starts its proxy. `broker_file` returns the broker
     /// configuration file that the proxy's JSON file names.
@@ -157,12 +158,12 @@ mod role {
             match *self {}
         }
 
-        pub(crate) fn dismiss_clients(&self, _: bool) {}
-
         pub(crate) async fn stop(self) {}
 
         pub(crate) async fn drain_and_stop(self) {}
     }
+
+    pub(crate) fn dismiss_clients(_: &Running, _: bool) {}
 
     pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {
         Err(

@@ -10,8 +10,9 @@ use tokio::io::DuplexStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::blocking::RUNS_INLINE;
+use crate::consensus::machine::Machine;
 use crate::consensus::state::Sets;
-use crate::consensus::{Consensus, Ending, Machine};
+use crate::consensus::{Consensus, Ending};
 use crate::handler::{Handler, State};
 use crate::internal::Embedding;
 use crate::{NamesrvConfig, StartError};

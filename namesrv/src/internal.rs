@@ -9,8 +9,10 @@ use minimq_common::config::Config;
 use minimq_protocol::internal::health::Deployment;
 
 pub use crate::catalog::LocalCatalogs;
+pub use crate::consensus::disk::{Folder, LogFile};
+pub use crate::consensus::machine::Machine;
 pub use crate::consensus::peers::MAX_PEERS;
-pub use crate::consensus::{Ending, Folder, Greeting, GreetingError, LogFile, Machine, greet};
+pub use crate::consensus::{Ending, Greeting, GreetingError, greet};
 pub use crate::in_memory::InMemory;
 pub use crate::server::InNode;
 use crate::{NameServer, NamesrvConfig, OnUpdate, Running, StartError, consensus};

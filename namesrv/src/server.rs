@@ -24,7 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::blocking::in_thread;
 use crate::config::NamesrvConfig;
-use crate::consensus::{self, Brokers, Consensus, Ending, LogError, Machine};
+use crate::consensus::machine::Machine;
+use crate::consensus::{self, Brokers, Consensus, Ending, LogError};
 use crate::handler::{Handler, OnUpdate, State, follow_administrators};
 use crate::internal::Embedding;
 use crate::kv_config::KvConfig;

@@ -26,3 +26,8 @@ pub fn start(config: &Config<ProxyConfig>, timings: Timings) -> Result<Running, 
 pub fn start_in(host: &Host, config: &Config<ProxyConfig>) -> Result<Running, StartError> {
     Proxy::start_with(config, Timings::default(), host)
 }
+
+/// While `dismisses` is set, the proxy ends its connections, and `/servingz` fails.
+pub fn dismiss_clients(proxy: &Running, dismisses: bool) {
+    proxy.dismiss_clients(dismisses);
+}

@@ -185,7 +185,7 @@ impl<'s> Roles<'s> {
 
     pub(super) fn dismiss_clients(&self, dismisses: bool) {
         if let Some(proxy) = &self.proxy {
-            proxy.dismiss_clients(dismisses);
+            crate::proxy::dismiss_clients(proxy, dismisses);
         }
     }
 

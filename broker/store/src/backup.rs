@@ -108,9 +108,11 @@ impl Restoring {
         Ok(restoring)
     }
 
-    /// Continues a restore whose log is on disk for `range`. Deletes the files outside of that range.
-    #[doc(hidden)]
-    pub fn resume(root: &Path, file_size: i64, range: Range<i64>) -> Result<Self, StoreError> {
+    pub(crate) fn resume(
+        root: &Path,
+        file_size: i64,
+        range: Range<i64>,
+    ) -> Result<Self, StoreError> {
         let mut restoring = Self {
             root: root.to_owned(),
             file_size,
@@ -134,17 +136,17 @@ impl Restoring {
         Ok(restoring)
     }
 
-    /// Puts all that was written on disk.
-    #[doc(hidden)]
-    pub fn sync(&self) -> Result<(), StoreError> {
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let folder = self.log_folder();
         let synced = self.last_file.iter().try_for_each(|file| file.sync_data());
         with_error_path(&folder, synced.and_then(|()| RealDisk.sync_folder(&folder)))
     }
 
-    /// Reads a range within one file of the unfinished log in `root`.
-    #[doc(hidden)]
-    pub fn read(root: &Path, file_size: i64, range: Range<i64>) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn read(
+        root: &Path,
+        file_size: i64,
+        range: Range<i64>,
+    ) -> Result<Vec<u8>, StoreError> {
         let offset_in_file = range.start % file_size;
         let name = file_name(range.start - offset_in_file);
         let path = root.join(UNFINISHED_LOG).join(name);

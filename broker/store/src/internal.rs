@@ -26,13 +26,15 @@ pub use crate::store::{do_background_work, unused_topics};
 pub use crate::sync_monitor::{RunningSync, SyncMonitor};
 pub use crate::verify::verify_and_show;
 
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::append::message::{AppendMessage, AppendOutcome};
 use crate::append::{Appended, Author, Notify};
+use crate::backup::Restoring;
 use crate::error::{Refusal, ReplicaError, StoreError};
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
@@ -276,6 +278,29 @@ pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, r
 }
 
 /// Replaces a small file. After a crash, either the old or the new content is there.
-pub fn replace_file(path: &std::path::Path, content: &[u8]) -> Result<(), StoreError> {
+pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     crate::small_file::replace_file(&crate::io::RealDisk, path, content)
+}
+
+/// Continues a restore whose log is on disk for `range`. Deletes the files outside of that range.
+pub fn resume_restore(
+    root: &Path,
+    file_size: i64,
+    range: Range<i64>,
+) -> Result<Restoring, StoreError> {
+    Restoring::resume(root, file_size, range)
+}
+
+/// Puts all that a restore has written on disk.
+pub fn sync_restore(restoring: &Restoring) -> Result<(), StoreError> {
+    restoring.sync()
+}
+
+/// Reads a range within one file of the unfinished log in `root`.
+pub fn read_unfinished_log(
+    root: &Path,
+    file_size: i64,
+    range: Range<i64>,
+) -> Result<Vec<u8>, StoreError> {
+    Restoring::read(root, file_size, range)
 }

@@ -7,6 +7,7 @@
 //! * `suspicion`, `health`: replacing a failed or unhealthy master without waiting for its heartbeat timeout
 //! * `log`, `disk`, `disk_space`, `storage`, `payload`: the durable Raft log and its content
 //! * `network`, `answers`: outgoing and incoming requests
+//! * `machine`: the network and the disk that a simulation replaces
 //! * `membership`, `campaign`: bootstrap, membership changes, and Raft elections
 //! * `renewal`, `foreign`: a name server whose log is lost, or belongs to another group
 //! * `routes`: when this name server's routes may be stale
@@ -21,7 +22,7 @@ mod catalog;
 mod commands;
 mod compaction;
 mod decide;
-mod disk;
+pub(crate) mod disk;
 mod disk_space;
 #[cfg(test)]
 mod fixtures;
@@ -29,6 +30,7 @@ mod foreign;
 mod health;
 mod heartbeats;
 mod log;
+pub(crate) mod machine;
 mod membership;
 mod network;
 mod payload;
@@ -57,7 +59,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use decide::HEARTBEAT_TIMEOUT_MS;
-pub use disk::{Folder, LogFile};
 pub use heartbeats::{Brokers, Refused};
 pub use log::LogError;
 pub use network::{Greeting, GreetingError, greet};
@@ -66,6 +67,7 @@ use crate::catalog::CatalogServer;
 use crate::config::NamesrvConfig;
 use disk::RealFolder;
 use log::{IfCorrupt, Log};
+use machine::Machine;
 use network::Network;
 use peers::{Peers, ServerId};
 use storage::StateMachine;
@@ -112,15 +114,6 @@ impl Ending {
             "this name server cannot take part in elections until it is started again; check its controllerStorePath: {reason}"
         ))
     }
-}
-
-/// What a member of the Raft group takes from its machine.
-#[derive(Debug)]
-pub struct Machine {
-    /// Reaches the other name servers.
-    pub client: Client,
-    /// Stands in for the folder in `controllerStorePath`.
-    pub folder: Option<Arc<dyn Folder>>,
 }
 
 /// Maximum number of concurrent requests from other servers.

@@ -174,9 +174,7 @@ impl Running {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    /// While `dismisses` is set, the proxy ends its connections, and `/servingz` fails.
-    #[doc(hidden)]
-    pub fn dismiss_clients(&self, dismisses: bool) {
+    pub(crate) fn dismiss_clients(&self, dismisses: bool) {
         self.proxy.gateway.dismissal.set(dismisses);
     }
 

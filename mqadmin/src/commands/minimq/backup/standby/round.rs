@@ -10,6 +10,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
 use minimq_store::backup::Restoring;
+use minimq_store::internal::{read_unfinished_log, sync_restore};
 
 use super::super::MAX_CONCURRENT_PARTS;
 use super::super::folder::Lock;
@@ -197,7 +198,7 @@ impl<'f> Follower<'f> {
                 .max(state.first)
                 .max(range.first)..end;
             let own = || {
-                Restoring::read(&self.folder.root, state.file_size, tail.clone())
+                read_unfinished_log(&self.folder.root, state.file_size, tail.clone())
                     .map_err(store_failure)
             };
             if tail.is_empty() || source.read_log(tail.clone()).await? == own()? {
@@ -245,7 +246,7 @@ impl<'f> Follower<'f> {
 
     fn save(&self, open: &mut OpenCopy, end: i64) -> Result<(), Failure> {
         if end > open.state.end {
-            open.log.sync().map_err(store_failure)?;
+            sync_restore(&open.log).map_err(store_failure)?;
         }
         open.state.end = end;
         self.folder.save(&open.state)

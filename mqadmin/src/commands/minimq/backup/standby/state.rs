@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use minimq_store::backup::Restoring;
-use minimq_store::internal::replace_file;
+use minimq_store::internal::{replace_file, resume_restore};
 use serde::{Deserialize, Serialize};
 
 use super::super::folder::{Lock, find_unexpected_entry};
@@ -166,7 +166,7 @@ impl StandbyFolder {
                 let _ = std::fs::remove_file(entry.path());
             }
         }
-        Restoring::resume(&self.root, state.file_size, state.range()).map_err(store_failure)
+        resume_restore(&self.root, state.file_size, state.range()).map_err(store_failure)
     }
 
     fn queue_list_path(&self, checksum: u32) -> PathBuf {
