@@ -13,7 +13,13 @@ use crate::connection::target::broker_of_only_set;
 use crate::failure::Failure;
 
 /// The most bytes that are read at once. More would not make a copy faster.
-pub(super) const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
+const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
+
+/// Where the first part of `range` ends. A part has at most `PART_BYTES`, and lies within one log file.
+pub(super) fn end_of_first_part(range: Range<i64>, file_size: i64) -> i64 {
+    let file_end = range.start - range.start % file_size + file_size;
+    (range.start + PART_BYTES).min(file_end).min(range.end)
+}
 
 pub(super) struct Source<'a> {
     pub(super) cx: &'a Context,

@@ -29,7 +29,7 @@ use serde_json::json;
 use super::files::BackupStorage;
 use super::manifest::{self, Manifest, Part, Run};
 use super::records::{Position, RecordChecker, corruption_json, corruption_warning};
-use super::source::{PART_BYTES, Source};
+use super::source::{Source, end_of_first_part};
 use super::users::Users;
 use super::{BackupArgs, MAX_CONCURRENT_PARTS, progress_bar, read_passphrase};
 use crate::connection::context::Context;
@@ -132,15 +132,13 @@ impl Copier<'_> {
         Ok(parts)
     }
 
-    /// Divides the manifest's gaps into ranges, one for each part to copy. A range has at most `PART_BYTES`, and lies
-    /// within one log file.
+    /// Divides the manifest's gaps into ranges, one for each part to copy.
     fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
         for gap in manifest.gaps(self.log_range()) {
             let mut from = gap.start;
             while from < gap.end {
-                let file_end = from - from % self.log_info.file_size + self.log_info.file_size;
-                let limit = (from + PART_BYTES).min(file_end).min(gap.end);
+                let limit = end_of_first_part(from..gap.end, self.log_info.file_size);
                 // An interrupted run may have stored a shorter part at `from`, as its last one. To reuse that file, end
                 // the range where it ends. A file's name states its range, and names sort as ranges do, so search
                 // backwards for the longest file that starts at `from` and is as long as its name says.

@@ -17,7 +17,7 @@ use super::super::folder::Lock;
 use super::super::manifest::is_valid_log_range;
 use super::super::records::{Position, RecordChecker, corruption_warning};
 use super::super::restore::store_failure;
-use super::super::source::{PART_BYTES, Source};
+use super::super::source::{Source, end_of_first_part};
 use super::super::users::Users;
 use super::state::{Complete, StandbyFolder, State};
 use crate::connection::context::Context;
@@ -46,8 +46,7 @@ impl From<Failure> for RoundFailure {
 /// Divides a range of the log into parts that lie within one file each.
 pub(super) fn parts(range: Range<i64>, file_size: i64) -> impl Iterator<Item = Range<i64>> {
     let part_from = move |from: i64| {
-        let file_end = from - from % file_size + file_size;
-        (from < range.end).then(|| from..(from + PART_BYTES).min(file_end).min(range.end))
+        (from < range.end).then(|| from..end_of_first_part(from..range.end, file_size))
     };
     std::iter::successors(part_from(range.start), move |part| part_from(part.end))
 }
