@@ -199,7 +199,7 @@ async fn expire_clients(broker: Arc<Broker>) {
             };
             broker.stats.forget_topics_unless(exists);
         }
-        for (group, connection) in broker.clients.expire(now_ms) {
+        for (group, connection) in broker.clients.remove_silent(now_ms) {
             on_consumer_left(&broker, &group);
             broker.notices.add(&group);
             tracing::info!(peer = %connection.peer(), "client without a heartbeat for 120 s, closed");

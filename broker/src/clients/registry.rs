@@ -110,6 +110,8 @@ struct ConsumerGroup {
     members: HashMap<u64, Member>,
     /// The memory charged for each member's list of topics.
     topic_list_charges: HashMap<u64, Charge>,
+    /// By topic and queue id. Only [`ClientRegistry::begins`] fills it.
+    start_offsets: HashMap<(String, i32), i64>,
 }
 
 /// A consumer group as it is now.
@@ -349,7 +351,7 @@ impl ClientRegistry {
 
     /// Removes all clients without a heartbeat since `EXPIRY_MS`. Returns their connections, which must be closed, each with
     /// the group that it has left.
-    pub(crate) fn expire(&self, now_ms: i64) -> Vec<(String, Connection)> {
+    pub(crate) fn remove_silent(&self, now_ms: i64) -> Vec<(String, Connection)> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
         let is_expired = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;
@@ -569,6 +571,36 @@ impl ClientRegistry {
             .iter()
             .map(|(name, group)| (name.clone(), group.differing_members()));
         groups.filter(|(_, members)| !members.is_empty()).collect()
+    }
+}
+
+/// Released methods that the broker itself does not call.
+impl ClientRegistry {
+    /// Removes the clients whose heartbeats have stopped. Returns their connections, which must be closed.
+    pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
+        let silent = self.remove_silent(now_ms).into_iter();
+        silent.map(|(_, connection)| connection).collect()
+    }
+
+    /// Records the offset at which a consumer starts in a queue. `member` is (group, connection id). Ignores a
+    /// connection that is no member, and a topic to which the group does not subscribe.
+    pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
+        let (group, connection) = member;
+        if let Some(group) = self.tables.write().consumers.get_mut(group)
+            && group.members.contains_key(&connection)
+            && group.subscriptions.contains_key(topic)
+        {
+            group
+                .start_offsets
+                .insert((topic.to_owned(), queue_id), offset);
+        }
+    }
+
+    /// The offset that [`Self::begins`] has recorded since the group came online.
+    pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        let tables = self.tables.read();
+        let start_offsets = &tables.consumers.get(group)?.start_offsets;
+        start_offsets.get(&(topic.to_owned(), queue_id)).copied()
     }
 }
 
