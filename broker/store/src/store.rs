@@ -131,6 +131,8 @@ impl Store {
         };
         finish_queue_recovery(&queues, &log_store)?;
         queues.raise_min(log_min)?;
+        // Loading has left the last entries of each queue in memory.
+        queues.release_idle_memory();
         let (corruption, write_gate) =
             (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
         // The setting was checked when the log was opened.

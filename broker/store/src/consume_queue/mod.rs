@@ -30,6 +30,7 @@ mod correct;
 mod deletions;
 pub mod entry;
 pub mod ext;
+mod load;
 mod low_watermark;
 mod parallel;
 pub mod queue;

@@ -28,8 +28,8 @@ use minimq_protocol::name::TIMER_TOPIC;
 use super::correct::QueueEnd;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtUnit, ExtWriter};
+use super::load::OnDisk;
 use super::segments::{SegmentIo, Segments};
-use super::trim::OnDisk;
 use super::usage::RecordSizes;
 use super::{Blocking, QueueSettings, ReadError};
 use crate::dispatch_record::DispatchRecord;
@@ -38,7 +38,7 @@ use crate::error::StoreError;
 pub(super) const ENTRY_BYTES: i64 = ENTRY_LEN as i64;
 
 /// How many of the last entries are kept in memory, so that consumers without lag need no file access.
-const TAIL_ENTRIES: usize = 64;
+pub(super) const TAIL_ENTRIES: usize = 64;
 
 /// When this many entries are not written, the next one causes a write.
 const WRITE_BATCH_ENTRIES: i64 = 64;
@@ -123,6 +123,8 @@ pub(super) struct Writer {
     /// The state of the files as recovery found it: where the entries end, and whether stale bytes follow. Kept until
     /// the queue is truncated.
     pub(super) on_disk: OnDisk,
+    /// The entry at the minimum offset, from loading until the first call of `raise_min`.
+    pub(super) first_entry: Option<QueueEntry>,
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
@@ -394,6 +396,7 @@ impl ConsumeQueue {
         self.delete_files()?;
         let next = self.max_offset();
         self.set_end(&mut writer, next, 0);
+        self.clear_tail(&writer);
         (writer.empty, writer.ext) = (true, ExtWriter::default());
         writer.synced = QueueEnd::default();
         self.min.store(next, Ordering::Release);
@@ -459,6 +462,25 @@ impl ConsumeQueue {
             Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
             written => written,
         }
+    }
+
+    /// Called when the queue is loaded, with the last entries of its files, which end at the queue offset `end`.
+    pub(super) fn load_tail(&self, writer: &mut Writer, end: i64, bytes: Vec<u8>) {
+        (writer.next, writer.written) = (end, end);
+        let from = end - (bytes.len() / ENTRY_LEN) as i64;
+        *self.tail.lock() = Tail { from, bytes };
+    }
+
+    /// The queue offset of the oldest entry in memory.
+    pub(super) fn in_memory_from(&self) -> i64 {
+        self.tail.lock().from
+    }
+
+    /// Appends these entries to `out`. Returns false, and copies nothing, unless all are in memory.
+    pub(super) fn copy_from_tail(&self, queue_offsets: Range<i64>, out: &mut Vec<u8>) -> bool {
+        self.tail
+            .lock()
+            .try_copy(queue_offsets.start, queue_offsets.end, out)
     }
 
     /// Copies the in-memory entries of this range over `out`, which holds what was read from the files, and extends
@@ -614,13 +636,17 @@ impl ConsumeQueue {
     pub(super) fn write_for_flush(&self) -> Result<FlushPoint, StoreError> {
         let mut writer = self.writer.lock();
         self.write_pending(&mut writer)?;
-        Ok(FlushPoint {
-            end: QueueEnd {
-                next: writer.written,
-                physical: writer.message_end,
-            },
-            generation: writer.generation,
-        })
+        Ok(writer.flush_point())
+    }
+
+    /// Called in recovery after a sync of the whole file system, so that the next flush skips an unchanged queue.
+    pub(super) fn set_flushed_if_written(&self) {
+        let writer = self.writer.lock();
+        let written = (writer.written == writer.next).then(|| writer.flush_point());
+        drop(writer);
+        if let Some(written) = written {
+            self.set_flushed(written);
+        }
     }
 
     /// Starts the writeback of the queue's last files, so that a later sync has less to write.
@@ -653,16 +679,14 @@ impl ConsumeQueue {
 
     /// Continues after entry `next - 1`, whose record ends at `physical_end`. Does not change the files.
     pub(super) fn set_end(&self, writer: &mut Writer, next: i64, physical_end: i64) {
-        // If the new end lies among the unwritten entries, those before it must stay in memory.
-        let keeps_unwritten = writer.written < next && next <= writer.next;
+        writer.written = match next <= writer.next {
+            true => writer.written.min(next),
+            false => next,
+        };
         writer.next = next;
-        if keeps_unwritten {
-            let mut tail = self.tail.lock();
-            let len = (next - tail.from) as usize * ENTRY_LEN;
-            tail.bytes.truncate(len);
-        } else {
-            writer.written = next;
-            self.clear_tail(writer);
+        self.tail.lock().end_at(next);
+        if next <= self.stored_min() {
+            writer.first_entry = None;
         }
         writer.empty = false;
         writer.generation += 1;
@@ -717,6 +741,16 @@ impl Writer {
         (1..=log_offset).contains(&self.physical_end)
     }
 
+    fn flush_point(&self) -> FlushPoint {
+        FlushPoint {
+            end: QueueEnd {
+                next: self.written,
+                physical: self.message_end,
+            },
+            generation: self.generation,
+        }
+    }
+
     fn new() -> Self {
         Self {
             next: 0,
@@ -729,6 +763,7 @@ impl Writer {
             ext: ExtWriter::default(),
             sizes: RecordSizes::default(),
             on_disk: OnDisk::default(),
+            first_entry: None,
             recently_used: false,
             deleted: false,
             generation: 0,
@@ -737,6 +772,14 @@ impl Writer {
 }
 
 impl Tail {
+    /// Continues at the queue offset `next`, and keeps the entries before it unless a gap would follow them.
+    fn end_at(&mut self, next: i64) {
+        match usize::try_from(next - self.from).map(|kept| kept.saturating_mul(ENTRY_LEN)) {
+            Ok(len) if len <= self.bytes.len() => self.bytes.truncate(len),
+            _ => (self.from, self.bytes) = (next, Vec::new()),
+        }
+    }
+
     /// Removes the oldest entries until `kept` are left, if that frees enough memory.
     fn shorten(&mut self, kept: usize) {
         let kept = kept * ENTRY_LEN;

@@ -17,9 +17,6 @@ use crate::error::StoreError;
 use crate::io::open_files::{FileId, OpenFiles};
 use crate::io::{Disk, DiskFile};
 
-/// A longer range is cheaper to erase than to check for zeros.
-const MAX_ZERO_CHECK_BYTES: i64 = 64 * 1024;
-
 /// Name of the file that begins at `start`.
 pub(crate) fn file_name(start: i64) -> String {
     format!("{start:020}")
@@ -268,23 +265,35 @@ impl Segments {
         Ok(len)
     }
 
-    /// As [`Segments::read`], but returns zeros if the read fails, so that the entries are rebuilt like other corrupt
-    /// ones.
+    /// As [`Segments::read`], but returns `None` if the disk has lost the bytes.
+    pub(crate) fn read_unless_lost(
+        &self,
+        address: i64,
+        buffer: &mut [u8],
+        blocking: Blocking,
+    ) -> Result<Option<usize>, ReadError> {
+        match self.read(address, buffer, blocking) {
+            Err(error) if is_data_loss(&error) => {
+                tracing::warn!(%error, "a part of a consume queue cannot be read");
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// As [`Segments::read`], but lost bytes are zeros, so that their entries are rebuilt like other damaged ones.
     pub(crate) fn read_or_zeros(
         &self,
         address: i64,
         buffer: &mut [u8],
         blocking: Blocking,
     ) -> Result<usize, ReadError> {
-        match self.read(address, buffer, blocking) {
-            Err(error) if is_data_loss(&error) => {
-                tracing::warn!(%error, "a part of a consume queue cannot be read");
-                buffer.fill(0);
-                let room = self.start_of(address) + self.file_len - address;
-                Ok(buffer.len().min(room as usize))
-            }
-            read => read,
-        }
+        let read = self.read_unless_lost(address, buffer, blocking)?;
+        Ok(read.unwrap_or_else(|| {
+            buffer.fill(0);
+            let room = self.start_of(address) + self.file_len - address;
+            buffer.len().min(room as usize)
+        }))
     }
 
     /// Deletes the file that contains `address` if a part of it is unreadable. Rewriting it in place would not help,
@@ -305,16 +314,6 @@ impl Segments {
     pub(crate) fn data_end(&self, start: i64) -> Result<i64, StoreError> {
         let hole = self.open(start)?.and_then(|file| file.trailing_hole());
         Ok(start + hole.map_or(self.file_len, |hole| hole as i64))
-    }
-
-    /// Whether `[from, to)`, which lies in one file, is known to hold only zeros.
-    pub(crate) fn is_zeroed(&self, from: i64, to: i64) -> bool {
-        if to - from > MAX_ZERO_CHECK_BYTES {
-            return false;
-        }
-        let mut bytes = vec![0; (to - from).max(0) as usize];
-        self.read(from, &mut bytes, Blocking::Allowed).is_ok()
-            && bytes.iter().all(|byte| *byte == 0)
     }
 
     /// Starts the writeback of the file that contains `address`.

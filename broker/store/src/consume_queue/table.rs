@@ -246,6 +246,7 @@ impl ConsumeQueues {
             && self.segment_io.disk.exists(self.folder())
         {
             self.sync_file_system()?;
+            self.all().iter().for_each(|q| q.set_flushed_if_written());
         }
         for lost in queue_list.take_lost() {
             self.get_or_create(&lost.topic, lost.queue_id)

@@ -427,23 +427,70 @@ fn recovery_neither_rewrites_intact_queues_nor_creates_files_for_new_ones() {
     assert!(error.contains("flush all files"), "{error}");
 }
 
-#[test]
-fn recovery_does_not_reopen_a_queue_that_ends_before_the_replay() {
+/// Three queues on a disk that keeps one file open. Record `n` has 100 bytes, and goes to queue `n % 3`.
+fn three_queues_after_a_crash(records: i64) -> (SimulatedDisk, ConsumeQueues) {
     let disk = crate::io::simulated::disk_with_file_limit(&SimulatedDisk::new(), 4);
     let queues = recovered_on(&disk);
-    add_topics(&queues, 3);
+    dispatch_to_three(&queues, 0..records);
     queues.flush(0).unwrap();
     queues.write_queue_list().unwrap();
     let queues = recovered_on(&disk);
-    let open_files = crate::io::Disk::file_caches(&disk).queues;
-    let evictions = open_files.evictions();
-    assert!(queues.read_catalogue(false).unwrap());
-    queues
-        .record_starts(&(PhysicalOffset(300)..PhysicalOffset(400)))
-        .unwrap();
-    queues.rewind(300).unwrap();
-    queues.truncate(400).unwrap();
-    assert_eq!(open_files.evictions(), evictions);
+    (disk, queues)
+}
+
+fn dispatch_to_three(queues: &ConsumeQueues, records: Range<i64>) {
+    for n in records {
+        let id = (n % 3) as i32;
+        let pushed = queues
+            .get_or_create("t", id)
+            .push(&record("t", id, n / 3, n * 100, 100), &[]);
+        assert_eq!(pushed.unwrap(), Pushed::Added);
+    }
+}
+
+#[test]
+fn recovery_opens_no_queue_again_after_loading_it() {
+    // Queues with fewer entries than stay in memory and with more, each with and without a replay.
+    for (records, replayed_from) in [(9, 9), (9, 0), (9, 4), (27, 20), (600, 600), (600, 580)] {
+        let (disk, queues) = three_queues_after_a_crash(records);
+        let open_files = crate::io::Disk::file_caches(&disk).queues;
+        let evictions = open_files.evictions();
+        assert!(queues.read_catalogue(false).unwrap());
+        let replayed = PhysicalOffset(replayed_from * 100)..PhysicalOffset(records * 100);
+        let starts = queues.record_starts(&replayed).unwrap();
+        assert_eq!(starts.len() as i64, records - replayed_from);
+        queues.rewind(replayed.start.get()).unwrap();
+        dispatch_to_three(&queues, replayed_from..records);
+        queues.truncate(replayed.end.get()).unwrap();
+        // The first entry of a longer queue lies in a file that loading does not read.
+        if records < 90 {
+            queues.raise_min(0).unwrap();
+        }
+        assert_eq!(
+            open_files.evictions(),
+            evictions,
+            "{records} records, replayed from {replayed_from}"
+        );
+        assert_eq!(
+            all_entries(&queues.get("t", 2).unwrap()).len() as i64,
+            records / 3
+        );
+    }
+}
+
+#[test]
+fn after_a_crash_only_the_queues_with_replayed_records_need_a_flush() {
+    let (_, queues) = three_queues_after_a_crash(9);
+    queues.rewind(800).unwrap();
+    dispatch_to_three(&queues, 8..9);
+    queues.truncate(900).unwrap();
+    let needs_flush = Vec::from_iter(
+        queues
+            .of_topic("t")
+            .iter()
+            .map(|queue| queue.has_unflushed(0)),
+    );
+    assert_eq!(needs_flush, [false, false, true]);
 }
 
 #[test]

@@ -1,6 +1,5 @@
-//! Recovers the end of a consume queue at startup (`ConsumeQueue` of RocketMQ 4.9.8), and moves its start after
-//! retention has deleted commit-log files (`raise_min`, `clean`). A *physical* offset is an offset in the commit log.
-//! A *filler* is an entry that occupies a queue offset without a message.
+//! Moves the end of a consume queue in recovery (`ConsumeQueue` of RocketMQ 4.9.8), and its start after retention has
+//! deleted log files.
 //!
 //! After a crash, a queue may lack entries for the log's last records, or have entries for records that the log has
 //! lost. Recovery corrects both:
@@ -8,14 +7,13 @@
 //! 1. [`ConsumeQueue::recover`] finds the end of the entries on disk (`on_disk.end`).
 //! 2. [`ConsumeQueue::rewind`] moves the queue's end (`max_offset`) back, in memory only, to where the scan of the log
 //!    begins.
-//! 3. The store scans the log, and *dispatches* each record again, that is, adds its entry. The old entries up to
-//!    `on_disk.end` remain readable for [`ConsumeQueue::record_starts`].
+//! 3. The store scans the log, and dispatches each record again. The old entries up to `on_disk.end` remain readable
+//!    for [`ConsumeQueue::record_starts`].
 //! 4. [`ConsumeQueue::truncate`] removes entries of records that the log no longer has, and erases old bytes after the
 //!    end, which a later recovery would take for entries.
 //!
-//! The searches here read the queue's files, so methods first call `write_if_room`. It writes out the buffered entries,
-//! unless the disk is full. A store may have far more queues than open files, so a step leaves the files alone if the end
-//! of the queue's last record already gives the answer.
+//! A store may have far more queues than open files, so a step leaves the files alone if the entries in memory give the
+//! answer.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -24,131 +22,22 @@ use super::Blocking;
 use super::ReadError;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtWriter};
+use super::load::OnDisk;
 use super::queue::{ConsumeQueue, ENTRY_BYTES, Writer};
-use super::usage::RecordSizes;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
 
-/// Recovery searches at least this many of the last files for the end of the queue.
-const RECOVERED_FILES: usize = 3;
-
 /// Entries read at a time when walking.
-const WALK_BATCH_ENTRIES: i64 = 3200;
+pub(super) const WALK_BATCH_ENTRIES: i64 = 3200;
 
 /// Entries read at a time when searching.
-const SEARCH_BATCH_ENTRIES: i64 = 32;
+pub(super) const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 /// A binary search reads this many remaining entries at once: about one page.
 const SEARCH_PAGE_ENTRIES: i64 = 200;
 
-/// What [`ConsumeQueue::recover`] found on disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct OnDisk {
-    /// Queue offset just past the last entry.
-    end: i64,
-    /// Whether bytes after the last entry must be erased.
-    dirty: bool,
-    /// After a crash, even zeros after the last entry need a sync: the last run may have erased entries there.
-    follows_crash: bool,
-}
-
 impl ConsumeQueue {
-    /// Finds the end of the entries on disk: the first entry that is unwritten, or whose record lies before that of its
-    /// predecessor. After an unclean stop, the bytes after that end are not reliable. The entries of records below the
-    /// log offset `flushed_below` are known to be on disk.
-    ///
-    /// Normally returns `None`. If files are missing in the middle, all files are discarded so that the queue is
-    /// rebuilt from the log, and the queue offset of its next message is returned.
-    pub(super) fn recover(
-        &self,
-        was_clean_stop: bool,
-        flushed_below: i64,
-    ) -> Result<Option<i64>, StoreError> {
-        // The byte addresses at which the queue's files start.
-        let starts = self.files.load()?;
-        if let Some(files) = &self.ext_files {
-            files.load()?;
-        }
-        let contiguous_starts = contiguous_suffix(&starts, self.files.file_len());
-        let (Some(first), Some(last)) = (contiguous_starts.first(), contiguous_starts.last())
-        else {
-            return Ok(None);
-        };
-        let scanned_from = self.scan_start(contiguous_starts, flushed_below)?;
-        let data_end = self.files.data_end(*last)?;
-        // Reading a hole fills the page cache with zeros, so read on only if the entries reach the hole. One more
-        // may follow then, because a sparse copy of a file can turn a tags code of 0 into a hole.
-        let before_hole = data_end / ENTRY_BYTES;
-        let (end, sizes) = self.scan([
-            scanned_from / ENTRY_BYTES..before_hole,
-            before_hole..last / ENTRY_BYTES + self.entries_per_file(),
-        ])?;
-        let has_later_files = end * ENTRY_BYTES < *last;
-        // A crash may have left bytes after the last entry, or after the last extension unit.
-        let may_have_stale_bytes =
-            || self.ext_files.is_some() || !self.files.is_zeroed(end * ENTRY_BYTES, data_end);
-        let mut writer = self.writer.lock();
-        self.min.store(first / ENTRY_BYTES, Ordering::Release);
-        self.resume_at(&mut writer, end)?;
-        writer.sizes = sizes;
-        writer.on_disk = OnDisk {
-            end,
-            dirty: has_later_files || (!was_clean_stop && may_have_stale_bytes()),
-            follows_crash: !was_clean_stop,
-        };
-        drop(writer);
-        if was_clean_stop {
-            // A clean shutdown has synced all entries.
-            self.set_flushed(self.write_for_flush()?);
-        }
-        if contiguous_starts.len() < starts.len() {
-            tracing::warn!(folder = %self.files.folder().display(), from = first, "files missing in a consume queue: it is made again from the log");
-            return self.discard_files().map(Some);
-        }
-        Ok(None)
-    }
-
-    /// The start of the file in which the search for the end begins, normally the third from the end. But a power cut
-    /// may lose whole files of unsynced entries and keep later ones, and a search that began after such a hole would
-    /// miss it. So this goes back to a file whose first entry is known to be synced, or else to the first file.
-    fn scan_start(&self, contiguous_starts: &[i64], flushed_below: i64) -> Result<i64, StoreError> {
-        let mut index = contiguous_starts.len().saturating_sub(RECOVERED_FILES);
-        while index > 0 {
-            let first = self.raw_entry(contiguous_starts[index] / ENTRY_BYTES)?;
-            if first.is_some_and(|e| {
-                e.is_written() && !e.is_filler() && e.physical_offset < flushed_below
-            }) {
-                break;
-            }
-            index -= 1;
-        }
-        Ok(contiguous_starts[index])
-    }
-
-    /// The offset after the last valid entry in two adjacent ranges, and the sizes of the records up to it.
-    fn scan(&self, ranges: [Range<i64>; 2]) -> Result<(i64, RecordSizes), StoreError> {
-        let mut sizes = RecordSizes::default();
-        let mut end = ranges[0].start;
-        let mut physical_end = 0;
-        for range in ranges {
-            if end < range.start {
-                break;
-            }
-            self.walk(range.start, range.end, |entry| {
-                let is_in_log_order = entry.is_filler() || entry.physical_offset >= physical_end;
-                if !entry.is_written() || !is_in_log_order {
-                    return false;
-                }
-                physical_end = entry.physical_end().unwrap_or(physical_end);
-                sizes.add(entry);
-                end += 1;
-                true
-            })?;
-        }
-        Ok((end, sizes))
-    }
-
     /// Calls `visit` with the entries `[from, to)` from the files until it returns false.
     fn walk(
         &self,
@@ -168,22 +57,25 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Reads entries from the files, even beyond the queue's maximum offset, up to the end of a file. Includes entries
-    /// that are only in memory because the disk was full.
+    /// Reads entries, even beyond the queue's maximum offset, up to the end of a file.
     fn read_files(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let left_in_file = self.entries_per_file() - from % self.entries_per_file();
+        let queue_offsets = from..from + count.min(left_in_file);
         out.clear();
+        if self.copy_from_tail(queue_offsets.clone(), out) {
+            return Ok(());
+        }
         out.resize(count as usize * ENTRY_LEN, 0);
         let read = self
             .files
             .read_or_zeros(from * ENTRY_BYTES, out, Blocking::Allowed);
         out.truncate(read.map_err(ReadError::into_store_error)?);
-        let left_in_file = self.entries_per_file() - from % self.entries_per_file();
-        self.overlay_tail(from..from + count.min(left_in_file), out);
+        self.overlay_tail(queue_offsets, out);
         Ok(())
     }
 
     /// Sets the end of the queue, so that the next entry is written at the queue offset `next`.
-    fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
+    pub(super) fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?
             .and_then(|e| e.physical_end())
@@ -226,7 +118,11 @@ impl ConsumeQueue {
         let mut to = before;
         while to > lowest {
             let file_first = (to - 1) - (to - 1) % per_file;
-            let from = (to - SEARCH_BATCH_ENTRIES).max(file_first).max(lowest);
+            let mut from = (to - SEARCH_BATCH_ENTRIES).max(file_first).max(lowest);
+            let in_memory_from = self.in_memory_from();
+            if in_memory_from < to {
+                from = from.max(in_memory_from);
+            }
             self.read_files(from, to - from, &mut bytes)?;
             if let Some(entry) = entries(&bytes).rev().find(&predicate) {
                 return Ok(Some(entry));
@@ -304,6 +200,16 @@ impl ConsumeQueue {
     /// is none. A filler is treated like the next message after it.
     fn first_at_or_after(&self, physical_offset: i64, to: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.stored_min(), to);
+        // Recovery searches near the end of the log, so try the entries in memory first. The oldest of them serves as
+        // the neighbour of the next.
+        let recent = (self.in_memory_from() + 1).max(low)..high;
+        if low < recent.start
+            && (1..=SEARCH_PAGE_ENTRIES).contains(&(recent.end - recent.start))
+            && let Some(found) = self.search_page(physical_offset, recent.clone(), to)?
+            && found > recent.start
+        {
+            return Ok(found);
+        }
         while low < high {
             if high - low <= SEARCH_PAGE_ENTRIES
                 && let Some(found) = self.search_page(physical_offset, low..high, to)?
@@ -394,8 +300,16 @@ impl ConsumeQueue {
         if keeps_all && writer.written == 0 && writer.on_disk == OnDisk::default() {
             return Ok(false);
         }
-        self.write_if_room(&mut writer)?;
         let max = self.max_offset();
+        // Entries that were dispatched again can wait for the next flush, unless the files have something wrong.
+        let on_disk = writer.on_disk;
+        if !keeps_all
+            || on_disk.dirty
+            || on_disk.end > max
+            || on_disk.physical_end > physical_offset
+        {
+            self.write_if_room(&mut writer)?;
+        }
         let queue_offset = match keeps_all {
             true => max,
             false => self.end_after_truncation(physical_offset, max)?,
@@ -429,7 +343,7 @@ impl ConsumeQueue {
     }
 
     /// Reads one entry, even if it is unwritten or lies beyond the queue's maximum offset.
-    fn raw_entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
+    pub(super) fn raw_entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::new();
         self.read_files(queue_offset, 1, &mut bytes)?;
         Ok(entries(&bytes).next())
@@ -468,13 +382,16 @@ impl ConsumeQueue {
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         // The search runs without the lock. If the queue is reset or truncated meanwhile, its generation changes, and
         // the result is discarded.
-        let generation = self.writer.lock().generation;
+        let mut writer = self.writer.lock();
+        let (generation, loaded_first) = (writer.generation, writer.first_entry.take());
+        drop(writer);
         let (min, max) = (self.stored_min(), self.max_offset());
+        let first = match loaded_first {
+            Some(entry) => Some(entry),
+            None => self.entry(min)?,
+        };
         let mut queue_offset = min;
-        if self
-            .entry(min)?
-            .is_none_or(|e| e.is_filler() || e.physical_offset < log_min)
-        {
+        if first.is_none_or(|e| e.is_filler() || e.physical_offset < log_min) {
             self.write_if_room(&mut self.writer.lock())?;
             queue_offset = self.first_at_or_after(log_min, max)?;
             // Advance past leading fillers. Stop at a corrupt entry, because its message may still be in the log.
@@ -513,25 +430,5 @@ impl ConsumeQueue {
             ext::delete_below(files, entry.tags_code)?;
         }
         Ok(deleted)
-    }
-}
-
-/// The files at the end of the list that follow each other without a gap.
-fn contiguous_suffix(starts: &[i64], file_len: i64) -> &[i64] {
-    let last_gap = starts
-        .windows(2)
-        .rposition(|w| matches!(w, [a, b] if *b != a + file_len));
-    &starts[last_gap.map_or(0, |at| at + 1)..]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_run_ends_at_a_gap() {
-        assert_eq!(contiguous_suffix(&[], 20), &[] as &[i64]);
-        assert_eq!(contiguous_suffix(&[0, 20, 40], 20), [0, 20, 40]);
-        assert_eq!(contiguous_suffix(&[0, 20, 60, 80], 20), [60, 80]);
     }
 }

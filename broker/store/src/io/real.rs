@@ -49,11 +49,17 @@ impl Disk for RealDisk {
         let mut list = Vec::new();
         for entry in entries {
             let entry = entry?;
-            let metadata = fs::metadata(entry.path())?;
+            // The listing itself tells folders apart, so only files and links cost a further system call.
+            let metadata = match entry.file_type()? {
+                kind if kind.is_dir() => None,
+                kind if kind.is_symlink() => Some(fs::metadata(entry.path())?),
+                _ => Some(entry.metadata()?),
+            };
+            let file = metadata.filter(|metadata| !metadata.is_dir());
             list.push(FolderEntry {
                 name: entry.file_name().to_string_lossy().into_owned(),
-                len: if metadata.is_dir() { 0 } else { metadata.len() },
-                is_folder: metadata.is_dir(),
+                len: file.as_ref().map_or(0, fs::Metadata::len),
+                is_folder: file.is_none(),
             });
         }
         list.sort_by(|a, b| a.name.cmp(&b.name));
