@@ -3,6 +3,9 @@ import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.LongStream;
 
@@ -12,11 +15,12 @@ import java.util.stream.LongStream;
  * <p>Arguments: ADDRESS RATE ROUNDS WARM_UP_SECONDS SECONDS SERVER_PID... The rate 0 means as fast as possible, without a consumer.
  */
 record Load(String address, int rate, int rounds, Duration warmUp, Duration measured, List<ProcessHandle> servers) {
+    static final Duration SEND_TIMEOUT = Duration.ofMinutes(1);
     private static final int BODY_BYTES = 1024;
     /** A producer that has just started cannot keep its schedule. That backlog must not count as latency later. */
     private static final Duration MAX_WARM_UP_LAG = Duration.ofMillis(10);
 
-    /** A new topic or queue with its producer, and with its consumer if the load has one. Closing deletes the messages. */
+    /** The producer of an empty topic or queue, and its consumer if the load has one. */
     interface Client extends Closeable {
         /** Blocks only while too many messages are unconfirmed. */
         void send(byte[] body) throws Exception;
@@ -35,8 +39,12 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
             confirmed += messages;
         }
 
-        synchronized void addConsumed(byte[] body) {
-            latencies.add(System.nanoTime() - ByteBuffer.wrap(body).getLong());
+        void addConsumed(byte[] body) {
+            addConsumed(ByteBuffer.wrap(body));
+        }
+
+        synchronized void addConsumed(ByteBuffer body) {
+            latencies.add(System.nanoTime() - body.getLong());
         }
 
         private synchronized Counts takeCounts() {
@@ -44,6 +52,36 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
             confirmed = 0;
             latencies = LongStream.builder();
             return counts;
+        }
+    }
+
+    /** Limits the unconfirmed messages as minimq-bench does for mini-MQ and NATS. */
+    static final class Window {
+        private static final int IN_FLIGHT = 256, IN_FLIGHT_AT_RATE = 4096;
+
+        private final int size;
+        private final Semaphore room;
+        private final Meter meter;
+
+        Window(Load load, Meter meter) {
+            size = load.hasConsumer() ? IN_FLIGHT_AT_RATE : IN_FLIGHT;
+            room = new Semaphore(size);
+            this.meter = meter;
+        }
+
+        void enter() throws InterruptedException, TimeoutException {
+            if (!room.tryAcquire(SEND_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
+                throw new TimeoutException("no message was confirmed within " + SEND_TIMEOUT);
+            }
+        }
+
+        void confirm(int messages) {
+            meter.addConfirmed(messages);
+            room.release(messages);
+        }
+
+        void awaitAll() {
+            room.acquireUninterruptibly(size);
         }
     }
 
@@ -74,6 +112,8 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
                 measure(client, meter);
             }
         }
+        // RocketMQ's clients leave threads behind.
+        System.exit(0);
     }
 
     private void measure(Client client, Meter meter) throws Exception {

@@ -9,18 +9,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.NavigableSet;
 import java.util.concurrent.ConcurrentSkipListSet;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /** Runs a {@link Load} on a quorum queue of RabbitMQ, with publisher confirms. */
 final class RabbitLoad implements Load.Client {
-    /** The limits of minimq-bench for mini-MQ and NATS. */
-    private static final int IN_FLIGHT = 256, IN_FLIGHT_AT_RATE = 4096;
-
     private final String queue;
-    private final Load.Meter meter;
-    private final Semaphore window;
+    private final Load.Window window;
     private final Channel producer;
     private final List<Connection> connections = new ArrayList<>();
     private final NavigableSet<Long> unconfirmed = new ConcurrentSkipListSet<>();
@@ -31,8 +25,7 @@ final class RabbitLoad implements Load.Client {
 
     private RabbitLoad(Load load, String queue, Load.Meter meter) throws IOException, TimeoutException {
         this.queue = queue;
-        this.meter = meter;
-        window = new Semaphore(load.hasConsumer() ? IN_FLIGHT_AT_RATE : IN_FLIGHT);
+        window = new Load.Window(load, meter);
         producer = connect(load.address());
         // The leader is on the server of the clients, so that no message needs forwarding.
         Map<String, Object> settings =
@@ -56,9 +49,7 @@ final class RabbitLoad implements Load.Client {
 
     @Override
     public void send(byte[] body) throws IOException, InterruptedException, TimeoutException {
-        if (!window.tryAcquire(1, TimeUnit.MINUTES)) {
-            throw new TimeoutException("RabbitMQ has confirmed nothing for a minute");
-        }
+        window.enter();
         unconfirmed.add(producer.getNextPublishSeqNo());
         producer.basicPublish("", queue, MessageProperties.MINIMAL_PERSISTENT_BASIC, body);
     }
@@ -67,8 +58,7 @@ final class RabbitLoad implements Load.Client {
         var confirmed = unconfirmed.subSet(includesEarlier ? 0 : tag, tag + 1);
         int messages = confirmed.size();
         confirmed.clear();
-        meter.addConfirmed(messages);
-        window.release(messages);
+        window.confirm(messages);
     }
 
     @Override

@@ -1,4 +1,4 @@
-<!-- The jars of Kafka's broker and of its load generators, for compare.py and replicas.py. -->
+<!-- The jars of Kafka's broker and of its client, for replicas.py. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>minimq</groupId>

@@ -8,27 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::measure::{Meter, Report};
+use crate::measure::Meter;
 use crate::member::GroupMember;
-use crate::options::JetstreamOptions;
-
-/// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns the report of the
-/// sends, then that of the pulls.
-pub fn run(options: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
-    let mut sending = Meter::new(options.pid)?;
-    Nats::fill(options.addr, "Bench", options.messages)?;
-    sending.messages = options.messages;
-    let sending = sending.report("send")?;
-    let mut nats = Nats::consumer(
-        options.addr,
-        "Bench",
-        "Bench",
-        json!({ "ack_policy": "none" }),
-    )?;
-    let mut draining = Meter::new(options.pid)?;
-    nats.drain(options.messages, &mut draining)?;
-    Ok([sending, draining.report("pull")?])
-}
 
 pub(crate) struct Nats {
     input: BufReader<TcpStream>,

@@ -10,32 +10,14 @@ use serde_json::json;
 
 use crate::jetstream::Nats;
 use crate::measure::{Meter, Report};
-use crate::options::JetstreamSetOptions;
 use crate::peer::Poller;
 use crate::send::{Phases, Schedule};
 
 const STREAM: &str = "Bench";
-/// Matches the `send` benchmark with 8 connections of 32 requests in flight each.
-const IN_FLIGHT: u32 = 256;
 /// Matches the `e2e` benchmark with four connections.
 const IN_FLIGHT_AT_RATE: usize = 4096;
 /// How long new servers may take to form their cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Without `options.rate`, measures throughput: publishes as fast as the stream confirms. With a rate, publishes at
-/// that rate and measures the latency until a consumer has each message.
-pub fn run(options: &JetstreamSetOptions) -> anyhow::Result<Report> {
-    let stream = Stream {
-        leader: create_stream(&options.servers)?,
-        pids: Vec::new(),
-        warmup: options.warmup,
-        seconds: options.seconds,
-    };
-    match options.rate {
-        Some(rate) => stream.end_to_end(rate),
-        None => stream.send(IN_FLIGHT),
-    }
-}
 
 /// A replicated stream, and how its loads are measured.
 pub(crate) struct Stream {

@@ -4,10 +4,9 @@
 //! - `options`: the command line.
 //! - `echo`: the reference server, which only appends its input to a file.
 //! - `send`, `pull`, `e2e` and `cold`: the basic workloads, called loads. `suite` runs them all and prints a table.
-//! - `pairs`: loads that are compared with a baseline. `builds` compares two builds of the broker.
+//! - `costs`: what many queues, many connections and gRPC cost. `builds` compares two builds of the broker.
 //! - `nodes`: three default nodes beside three JetStream servers, also on slow disks, and a large cluster.
-//! - `production`: loads under production conditions, such as replication with fsync.
-//! - `archive`, `catalog` (cluster-wide metadata), `consume`, `dedup`, `filter`, `proxy`, `quotas`, `receive`,
+//! - `archive`, `catalog`, `dedup`, `filter`, `proxy`, `quotas`, `receive`,
 //!   `replication` and `timers`: benchmarks of single features.
 //! - `jetstream`, `jetstream_set` and `bare_grpc`: comparisons with NATS JetStream and with a minimal gRPC server.
 //! - `numbered` and `ordered`: clients for the deduplication and scaling test scripts.
@@ -31,7 +30,7 @@ pub mod catalog;
 #[doc(hidden)]
 pub mod cold;
 #[doc(hidden)]
-pub mod consume;
+pub mod costs;
 #[doc(hidden)]
 pub mod dedup;
 #[doc(hidden)]
@@ -45,10 +44,8 @@ pub mod filter;
 pub mod frames;
 mod grpc;
 mod http;
-#[doc(hidden)]
-pub mod jetstream;
-#[doc(hidden)]
-pub mod jetstream_set;
+mod jetstream;
+mod jetstream_set;
 #[cfg(test)]
 mod layers;
 #[doc(hidden)]
@@ -64,11 +61,7 @@ pub mod options;
 pub mod ordered;
 mod output;
 #[doc(hidden)]
-pub mod pairs;
-#[doc(hidden)]
 pub mod peer;
-#[doc(hidden)]
-pub mod production;
 #[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]

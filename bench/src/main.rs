@@ -39,16 +39,10 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Receive(args) => return minimq_bench::receive::run(&args),
         Mode::Proxy(args) => return minimq_bench::proxy::run(&args),
         Mode::Quotas(args) => return minimq_bench::quotas::run(&args),
-        Mode::Pairs(pairs) => return minimq_bench::pairs::run(&pairs),
-        Mode::Jetstream(args) => {
-            let reports = minimq_bench::jetstream::run(&args)?.map(|report| report.to_json());
-            return print_line(format_args!("{}", serde_json::json!(reports)));
-        }
+        Mode::Costs(args) => return minimq_bench::costs::run(&args),
         Mode::Nodes(args) => return minimq_bench::nodes::run(&args),
         Mode::Replicas(args) => return minimq_bench::nodes::run_replicas(&args),
-        Mode::Production(args) => return minimq_bench::production::run(&args),
-        Mode::JetstreamSet(args) => (minimq_bench::jetstream_set::run(&args)?, true),
-        Mode::Consume(args) => (minimq_bench::consume::run(&args)?, args.json),
+        Mode::ServeNodes(args) => return minimq_bench::nodes::serve(&args),
         Mode::Send(args) => (send::run(&args)?, args.common.json),
         Mode::Pull(args) => (pull::run(&args)?, args.common.json),
         Mode::E2e(args) => (e2e::run(&args)?, args.common.json),

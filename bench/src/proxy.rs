@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command as Program;
 use std::time::{Duration, Instant};
 
@@ -321,16 +322,21 @@ impl System {
         ])
     }
 
+    /// The rate of sends, and their CPU time.
+    pub(crate) fn sends(&self, messages: u64) -> anyhow::Result<[f64; 2]> {
+        let mut producers = (0..CLIENTS)
+            .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        self.measure(&mut producers, messages / CLIENTS, send)
+    }
+
     /// Sends `messages` messages and receives them. Returns one value for each of [`COLUMNS`].
     pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
         // Measure the latency before the other producers connect, because a proxy closes a new connection that stays
         // idle.
         let mut lone = Channel::connect(self.proxy, "producer@lone")?;
         let sequential_latency = sequential_send_micros(move || send(&mut lone, 1))?;
-        let mut producers = (0..CLIENTS)
-            .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let [sends, send_cpu] = self.measure(&mut producers, messages / CLIENTS, send)?;
+        let [sends, send_cpu] = self.sends(messages)?;
         let mut consumers = (0..CLIENTS)
             .map(|number| self.connect_consumer(number))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -385,15 +391,32 @@ impl System {
     }
 }
 
+/// Starts the program `name`, which lies beside `broker`, on a free port.
+pub(crate) fn start_beside(
+    broker: &Path,
+    name: &str,
+    folder: TempFolder,
+    arguments: &[&str],
+) -> anyhow::Result<Server> {
+    folder.create()?;
+    let mut program = Program::new(broker.with_file_name(name));
+    program
+        .args(["--listen", "127.0.0.1:0"])
+        .args(arguments)
+        .env("HOME", &folder.0);
+    Server::start(program, folder)
+}
+
 /// Starts a broker with a proxy inside. The name server must know no other broker.
-fn start_embedded_proxy(
-    options: &ProxyOptions,
+pub(crate) fn start_embedded_proxy(
+    broker: &Path,
+    folder: &Path,
     name_server: SocketAddr,
 ) -> anyhow::Result<(Server, System)> {
-    let folder = TempFolder(options.folder.join("inner-proxy"));
+    let folder = TempFolder(folder.join("inner-proxy"));
     let namesrv_setting = format!("namesrvAddr={name_server}");
     let settings = ["brokerName=broker-a", "grpcServerPort=0", &namesrv_setting];
-    let mut program = Server::broker_command(&options.broker, &folder, &settings)?;
+    let mut program = Server::broker_command(broker, &folder, &settings)?;
     program.arg("--enable-proxy");
     let (server, [proxy, broker]) = Server::start_roles(program, folder)?;
     let system = System {
@@ -408,16 +431,12 @@ fn start_embedded_proxy(
 /// Starts the systems, measures them in alternating rounds, and prints the results.
 pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     let start = |name: &str, folder: &str, arguments: &[&str]| {
-        let (mut program, folder) = (
-            Program::new(options.broker.with_file_name(name)),
+        start_beside(
+            &options.broker,
+            name,
             TempFolder(options.folder.join(folder)),
-        );
-        folder.create()?;
-        program
-            .args(["--listen", "127.0.0.1:0"])
-            .args(arguments)
-            .env("HOME", &folder.0);
-        Server::start(program, folder)
+            arguments,
+        )
     };
     // Start the three systems: a separate proxy, an embedded ("inner") proxy, and the bare server.
     let name_server = start("mqnamesrv", "name-server", &[])?;
@@ -429,7 +448,8 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     )?;
     let proxy = start("mqproxy", "proxy", &["--set", &namesrv_setting])?;
     let embedded_name_server = start("mqnamesrv", "inner-name-server", &[])?;
-    let (_embedded_server, embedded) = start_embedded_proxy(options, embedded_name_server.addr)?;
+    let (_embedded_server, embedded) =
+        start_embedded_proxy(&options.broker, &options.folder, embedded_name_server.addr)?;
     let mut program = Program::new(std::env::current_exe()?);
     program.arg("bare-grpc");
     let bare = Server::start(program, TempFolder(options.folder.join("bare-grpc")))?;

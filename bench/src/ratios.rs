@@ -45,8 +45,8 @@ pub(crate) fn print_comparison((name, baseline_name, pairs): Comparison) -> anyh
     let summarize = |metric: fn(&[f64; 2]) -> f64, digits| {
         median_and_range(pairs.iter().map(metric).collect(), digits)
     };
-    let value = summarize(|[value, _]| *value, 0);
-    let baseline_value = summarize(|[_, other]| *other, 0);
+    let value = summarize(|[value, _]| *value, 1);
+    let baseline_value = summarize(|[_, other]| *other, 1);
     let ratio = summarize(|[value, other]| value / other, 2);
     print_line(format_args!(
         "| {name} | {value} | {baseline_name} | {baseline_value} | {ratio} |"

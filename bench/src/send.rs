@@ -73,14 +73,11 @@ impl Senders {
             1 => vec![common.topic.clone()],
             count => Vec::from_iter((0..count).map(|number| format!("{}{number}", common.topic))),
         };
-        // A broker name means that the target is RocketMQ's remoting proxy, through which no topics are created.
-        if options.broker_name.is_none() {
-            let (endpoint, requests) = (Endpoint::of(common), RequestFactory::of(common));
-            for topic in &topics {
-                endpoint
-                    .call(requests.create_topic(topic))
-                    .with_context(|| format!("cannot create topic {topic}"))?;
-            }
+        let (endpoint, requests) = (Endpoint::of(common), RequestFactory::of(common));
+        for topic in &topics {
+            endpoint
+                .call(requests.create_topic(topic))
+                .with_context(|| format!("cannot create topic {topic}"))?;
         }
         Self::for_topics(options, &topics)
     }
@@ -103,12 +100,7 @@ impl Senders {
         let (mut templates, mut unsigned_requests) = (Vec::new(), Vec::new());
         for topic in topics {
             for queue in 0..i32::from(common.queues) {
-                let mut command =
-                    requests.send_with(topic, queue, options.batch, &timer_property)?;
-                if let Some(name) = &options.broker_name {
-                    // `n` is the header field for the broker name (`bname`) in the compact send header.
-                    command = command.with_ext("n", name.as_str());
-                }
+                let command = requests.send_with(topic, queue, options.batch, &timer_property)?;
                 if endpoint.signs() {
                     unsigned_requests.push(command.clone());
                 }

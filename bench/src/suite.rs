@@ -238,17 +238,6 @@ impl Server {
         Self::start(command, self.stop(Signal::KILL)?)
     }
 
-    /// Stops the broker with `signal`, and starts `program` on the same store.
-    pub(crate) fn restart_broker(
-        &mut self,
-        signal: Signal,
-        program: &Path,
-        settings: &[&str],
-    ) -> anyhow::Result<()> {
-        *self = Self::broker(program, self.stop(signal)?, settings)?;
-        Ok(())
-    }
-
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }

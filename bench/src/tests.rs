@@ -115,7 +115,9 @@ async fn every_mode_loads_a_broker() {
 async fn signed_requests_load_a_broker_that_enforces_tls_and_accounts() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let accounts = folder.path().join("plain_acl.yml");
-    std::fs::write(&accounts, crate::pairs::ACCOUNTS).unwrap();
+    let text =
+        "accounts:\n  - accessKey: BenchAccount\n    secretKey: bench-secret\n    admin: true\n";
+    std::fs::write(&accounts, text).unwrap();
     let keys = Keys::broker(&folder.path().join("store"))
         .with(["tls.server.mode=enforcing", "aclEnable=true"])
         .set("aclFile", accounts.display());
@@ -180,33 +182,6 @@ fn the_yardstick_takes_the_same_loads() {
         stop.store(true, Ordering::Relaxed);
         serving.join().unwrap().unwrap();
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_client_crate_consumes_all_that_was_sent() {
-    let folder = tempfile::tempdir().unwrap();
-    let name_server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
-    let keys =
-        Keys::broker(&folder.path().join("store")).set("namesrvAddr", name_server.local_addr());
-    let mut broker = LocalBroker::start(keys).await;
-    let line = format!("pull --prefill 2000 --size 100 --addr {}", broker.addr());
-    let load = crate::options::ConsumeOptions {
-        namesrv: name_server.local_addr().to_string(),
-        topic: "Bench".into(),
-        pid: None,
-        json: false,
-    };
-    let loading = tokio::task::spawn_blocking(move || {
-        run(&line);
-        let mut consumed = None;
-        minimq_testkit::wait::until("the topic has a route", || {
-            consumed = crate::consume::run(&load).ok();
-            consumed.is_some()
-        });
-        assert!(consumed.unwrap().messages >= 2000);
-    });
-    loading.await.unwrap();
-    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -100,6 +100,20 @@ impl Cluster {
         port_above(self.nodes[0].addr, PROXY_PORT)
     }
 
+    /// What another program needs to use and to measure the cluster. The proxy is that of the master's node.
+    pub(super) fn access(&self) -> anyhow::Result<serde_json::Value> {
+        let master = self.nodes[self.master_index()?].addr;
+        Ok(serde_json::json!({
+            "name_server": master,
+            "proxy": port_above(master, PROXY_PORT),
+            "user": ADMIN,
+            "password": self.password,
+            "credentials": self.key.with_extension("admin.yml"),
+            "authorities": self.key.with_extension("ca.pem"),
+            "pids": self.pids(),
+        }))
+    }
+
     /// A command of `mqadmin`, which reaches the cluster at `addr`.
     pub(super) fn admin<const N: usize>(&self, addr: SocketAddr, words: [&str; N]) -> Process {
         let mut command = Process::new(&self.program);

@@ -15,7 +15,7 @@ mod standby;
 mod system;
 mod table;
 
-pub use self::replicas::run as run_replicas;
+pub use self::replicas::{run as run_replicas, serve};
 use crate::options::{NodesOptions, NodesPart};
 
 /// Measures the chosen parts, each on new servers, and prints the rows of a table as they come.

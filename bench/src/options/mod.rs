@@ -1,14 +1,4 @@
 //! The command line of `minimq-bench`. The doc comments on the clap types are its `--help` text.
-//!
-//! Terms in the help texts:
-//! - A *load* is a benchmark workload. Its *measured part* is the time after the warm-up.
-//! - The *yardstick* is append-echo, a minimal reference server with which brokers are compared.
-//! - A *pair* is a load and its baseline, run alternately. A *round* is one repetition.
-//! - A *drain* pulls prefilled queues until they are empty. To *receive* is to consume by POP, acknowledging each
-//!   message.
-//! - A *set* is a master and its slaves, which are its *members*. A *start* is a broker's startup.
-//! - The *catalog* is the cluster-wide metadata, and the *archive* is long-term message storage.
-//! - The *scrub* verifies the commit log in the background. A *timer* is a message scheduled for later delivery.
 
 mod nodes;
 mod values;
@@ -20,8 +10,8 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use minimq_protocol::SerializeType;
 
-pub(crate) use self::nodes::{LaunchOptions, NodesPart, ReplicatedSystem};
-pub use self::nodes::{NodesOptions, ReplicasOptions};
+pub use self::nodes::{LaunchOptions, NodesOptions, ReplicasOptions};
+pub(crate) use self::nodes::{NodesPart, ReplicatedSystem};
 use self::values::{default_folder, seconds};
 
 /// Load for a broker, from one thread.
@@ -51,12 +41,8 @@ pub enum Mode {
     Pull(PullOptions),
     /// Measures a broker and the reference server, and prints a table.
     Suite(SuiteOptions),
-    /// Measures loads in turn with those that they are compared with, and prints the ratios.
-    Pairs(PairsOptions),
-    /// Consumes a topic from its beginning with the client crate and its default settings. Gives up after 30 s without a message.
-    Consume(ConsumeOptions),
-    /// Sends messages to NATS JetStream and consumes them.
-    Jetstream(JetstreamOptions),
+    /// Measures what many queues, many connections and gRPC add to the CPU time of a send.
+    Costs(CostsOptions),
     /// Sends at a fixed rate and measures when the messages reach a consumer that waits for them.
     E2e(E2eOptions),
     /// Sends at a fixed rate while a consumer reads old messages.
@@ -85,72 +71,12 @@ pub enum Mode {
     Catalog(CatalogOptions),
     /// Compares the sends, drains and receives of two builds of the broker, in many short rounds.
     Builds(BuildsOptions),
-    /// Measures the loads of production in turn with those that they are compared with, and prints the ratios.
-    Production(ProductionOptions),
-    /// Sends to a stream with a replica on each server of a NATS cluster.
-    JetstreamSet(JetstreamSetOptions),
     /// Measures three default nodes with TLS and users, also beside three NATS JetStream servers.
     Nodes(NodesOptions),
     /// Starts three replicas of one system, and prints a line of JSON for sends at full speed, and one for a fixed rate.
     Replicas(ReplicasOptions),
-}
-
-/// Options of `production`.
-#[derive(Debug, Args)]
-pub struct ProductionOptions {
-    /// What to measure.
-    #[arg(required = true)]
-    pub(crate) parts: Vec<ProductionPart>,
-    /// The program mqbroker.
-    #[arg(long)]
-    pub(crate) broker: PathBuf,
-    /// The mqbroker whose start is compared.
-    #[arg(long, required_if_eq("parts", "start"))]
-    pub(crate) baseline: Option<PathBuf>,
-    /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = default_folder())]
-    pub(crate) folder: PathBuf,
-    /// Port of the master. The master also listens on this port plus 1, and minus 2.
-    #[arg(long, default_value_t = 20911, value_parser = clap::value_parser!(u16).range(3..65535))]
-    pub(crate) port: u16,
-    /// How often each pair is measured.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) rounds: u32,
-    /// Length of each measured part.
-    #[arg(long, default_value = "3", value_parser = seconds)]
-    pub(crate) seconds: Duration,
-    /// Length of the log before the first start. Each round adds several more.
-    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(..=100_000))]
-    pub(crate) gigabytes: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ProductionPart {
-    /// Three members with and without syncs.
-    Syncs,
-    /// A lone broker beside append-echo.
-    Lone,
-    /// Sends with and without the scrub.
-    Scrub,
-    /// A start with a long log.
-    Start,
-}
-
-/// Options of `jetstream-set`. It prints JSON.
-#[derive(Debug, Args)]
-pub struct JetstreamSetOptions {
-    /// The servers. The name of each must be its port.
-    #[arg(required = true)]
-    pub(crate) servers: Vec<SocketAddr>,
-    /// Messages a second, which a consumer waits for. Without this option, 256 are always in flight.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub(crate) rate: Option<u32>,
-    /// Length of the measured part.
-    #[arg(long, default_value = "5", value_parser = seconds)]
-    pub(crate) seconds: Duration,
-    /// Load before it that is not counted.
-    #[arg(long, default_value = "1", value_parser = seconds)]
-    pub(crate) warmup: Duration,
+    /// Starts three default nodes, prints a line of JSON with their addresses, and keeps them until the input ends.
+    ServeNodes(LaunchOptions),
 }
 
 /// Options of `builds`.
@@ -401,9 +327,6 @@ pub struct SendOptions {
     /// Sends random bodies, which do not compress.
     #[arg(long, conflicts_with_all = ["batch", "account", "distinct"])]
     pub random: bool,
-    /// Names this broker in each request, and creates no topics. RocketMQ's remoting proxy needs both.
-    #[arg(long)]
-    pub broker_name: Option<String>,
 }
 
 impl SendOptions {
@@ -417,7 +340,6 @@ impl SendOptions {
             rate: None,
             distinct: false,
             random: false,
-            broker_name: None,
         }
     }
 }
@@ -437,37 +359,6 @@ pub struct PullOptions {
     /// The batch size of the messages that are sent before.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub batch: u32,
-}
-
-/// Options of `consume`.
-#[derive(Debug, Args)]
-pub struct ConsumeOptions {
-    /// The name server.
-    #[arg(long)]
-    pub namesrv: String,
-    /// Topic.
-    #[arg(long, default_value = "Bench")]
-    pub topic: String,
-    /// The broker's process.
-    #[arg(long)]
-    pub pid: Option<u32>,
-    /// Prints JSON.
-    #[arg(long)]
-    pub json: bool,
-}
-
-/// Options of `jetstream`. It prints JSON.
-#[derive(Debug, Args)]
-pub struct JetstreamOptions {
-    /// The NATS server. It must not have a stream `Bench` yet.
-    #[arg(long)]
-    pub addr: SocketAddr,
-    /// Its process.
-    #[arg(long)]
-    pub pid: Option<u32>,
-    /// Messages of 1 KiB.
-    #[arg(long, default_value_t = 400_000)]
-    pub messages: u64,
 }
 
 /// Options of `e2e`.
@@ -505,27 +396,24 @@ pub struct ColdOptions {
     pub alone: bool,
 }
 
-/// Options of `pairs`.
+/// Options of `costs`.
 #[derive(Debug, Args)]
-pub struct PairsOptions {
-    /// The program mqbroker.
+pub struct CostsOptions {
+    /// The program mqbroker. The program mqnamesrv must lie beside it.
     #[arg(long)]
-    pub broker: PathBuf,
+    pub(crate) broker: PathBuf,
     /// Where stores are made and removed again.
     #[arg(long, default_value_os_t = default_folder())]
-    pub folder: PathBuf,
-    /// Runs the loads that read from the disk, instead of the others. They need a limit of 512 MiB of memory.
-    #[arg(long)]
-    pub disk: bool,
+    pub(crate) folder: PathBuf,
     /// How often each pair is measured.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    pub rounds: u32,
-    /// Length of each measured part, except drains.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    pub seconds: Duration,
-    /// Load before it that is not counted.
-    #[arg(long, default_value = "0.5", value_parser = seconds)]
-    pub warmup: Duration,
+    pub(crate) rounds: u32,
+    /// Length of each measured part of classic sends.
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    pub(crate) seconds: Duration,
+    /// Messages in each measured part of sends through gRPC.
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1000..))]
+    pub(crate) messages: u64,
 }
 
 /// Options of `quotas`.

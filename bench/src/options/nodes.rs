@@ -14,9 +14,12 @@ pub struct ReplicasOptions {
     pub(crate) system: ReplicatedSystem,
     #[command(flatten)]
     pub(crate) launch: LaunchOptions,
-    /// Length of each measured part.
-    #[arg(long, default_value = "5", value_parser = seconds)]
+    /// Length of the measured part at full speed.
+    #[arg(long, default_value = "30", value_parser = seconds)]
     pub(crate) seconds: Duration,
+    /// Length of the measured part with a consumer.
+    #[arg(long, default_value = "10", value_parser = seconds)]
+    pub(crate) latency_seconds: Duration,
     /// Load before each measured part that is not counted.
     #[arg(long, default_value = "2", value_parser = seconds)]
     pub(crate) warmup: Duration,
@@ -41,7 +44,7 @@ pub(crate) enum ReplicatedSystem {
 
 /// The programs of a benchmark with three servers, and where they run.
 #[derive(Debug, Args)]
-pub(crate) struct LaunchOptions {
+pub struct LaunchOptions {
     /// The folder with the programs minimq and mqbroker.
     #[arg(long)]
     pub(crate) programs: PathBuf,
