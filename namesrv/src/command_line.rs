@@ -1,5 +1,4 @@
-//! The program `mqnamesrv`: parses options, loads the configuration (`NamesrvConfig` of RocketMQ 4.9.8), starts the
-//! name server, prints the ready line, and shuts down on a signal.
+//! The program `mqnamesrv`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -46,7 +45,6 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let options = &arguments.options;
     let config = load_config(options)?;
-    // With a print option, only print the configuration.
     if options.prints(&config) {
         return Ok(());
     }
@@ -64,7 +62,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     )
 }
 
-/// Runs the startup checks on folders, files, TLS and the listen address, for `--test`.
+/// For `--test`.
 fn check_startup(settings: &NamesrvConfig) -> Result<(), String> {
     let folders = [
         settings.kv_config_path.parent(),
@@ -95,8 +93,8 @@ fn load_config(options: &program::Options) -> Result<Config<NamesrvConfig>, Stri
     let sources = options.sources()?;
     let config =
         Config::load_with(&sources, NamesrvConfig::finish, Clock::system()).map_err(error_text)?;
-    // Choose the file to which runtime configuration changes are saved. As in RocketMQ, it is `configStorePath` if that
-    // key is set or there is no `-c` file, and otherwise the `-c` file.
+    // As in RocketMQ, changes at run time are saved to `configStorePath` if that key is set or there is no `-c` file,
+    // and otherwise to the `-c` file.
     if options.config_file.is_none() || config.origin("configStorePath") != Origin::Default {
         config.store_in(config.get().config_store_path.clone());
     }

@@ -1,12 +1,7 @@
-//! The name server's configuration keys, with RocketMQ's names and defaults (`NamesrvConfig` of RocketMQ 4.9.8), and
-//! the list of keys that no request may change. "Name servers that agree" form a Raft group, which elects the brokers'
-//! masters.
+//! The name server's configuration keys, with RocketMQ's names and defaults (`NamesrvConfig` of RocketMQ 4.9.8).
 //!
-//! A "set" is a broker set: a master and its slaves. An "order configuration" is the fixed list of brokers and queue
-//! counts of an ordered topic. The doc comments of the keys are also their user documentation.
-//!
-//! Each key is declared as `field: type = default, "keyName", flags`. A `mutable` key can be changed at run time, and
-//! an `ignored` key is accepted only for compatibility with RocketMQ.
+//! The doc comments of the keys are also their user documentation. In them, "name servers that agree" are the Raft
+//! group.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

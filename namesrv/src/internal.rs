@@ -26,7 +26,7 @@ pub struct Embedding {
     /// The user accounts of a broker on this machine, against which the name server authorizes requests. The name
     /// server's own account counts as an admin.
     pub users: Option<UserSettings>,
-    /// Set if the name server runs inside `minimq node`, a single process with all server roles.
+    /// Set if the name server runs inside `minimq node`.
     pub node: Option<InNode>,
     /// Describes that `minimq node` process and its peers, so that tools can name the peers that do not answer.
     pub deployment: Option<Deployment>,

@@ -11,8 +11,7 @@ use minimq_common::atomic_file::{self, AtomicFileError, Origin};
 use minimq_protocol::body::{BodyError, Flavour, KvConfigTable, KvTable};
 use parking_lot::Mutex;
 
-/// The namespace that fixes the queues of ordered topics. A key is a topic, and its value lists the queue count at each
-/// broker, as in `broker-a:4;broker-b:4`.
+/// The namespace of the order configurations, keyed by topic.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
 /// Namespace → key → value.
@@ -24,7 +23,6 @@ pub struct KvConfig {
     path: PathBuf,
     max_bytes: usize,
     table: ArcSwap<Table>,
-    /// Locked during a change.
     write_lock: Mutex<()>,
 }
 
@@ -46,7 +44,6 @@ pub enum KvError {
     },
 }
 
-/// Why a file is not a KV configuration.
 #[derive(Debug, thiserror::Error)]
 enum ParseTableError {
     #[error(transparent)]

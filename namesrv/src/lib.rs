@@ -5,8 +5,15 @@
 //!
 //! To read the code, begin with `registry`, which holds the brokers and routes and does no I/O. Continue with
 //! `handler`, which answers requests, and `server`, which starts and stops everything. `consensus` is the Raft group,
-//! `kv_config` the key-value store, and `proxies` tracks the status reports of gRPC proxies. `command_line::run` is the
-//! entry point of the program `mqnamesrv`.
+//! and `catalog` the state that it keeps for each cluster.
+//!
+//! Terms of this crate:
+//! - The *leader* is the name server that leads the Raft group. A *master* is always a broker.
+//! - An *epoch* is the term of one master of a broker set. Each election begins a higher one.
+//! - An *order configuration*, or *order*, such as `broker-a:4;broker-b:4`, fixes the queues over which producers
+//!   spread the keys of an ordered topic.
+//! - An *inactive* set is one that the catalog marks as draining or retired.
+//! - An *absent* set has recently lost its last registered broker.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

@@ -1,5 +1,4 @@
-//! Prometheus metrics (`figures`) and health checks of a name server. `trouble` is its most severe problem. `consensus`
-//! is its member of the Raft group that elects broker masters, if that is enabled.
+//! The Prometheus metrics and health checks of a name server.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -14,7 +13,6 @@ impl State {
     /// The name server's own health problems. If it shares a `minimq node` process with a broker, that process's
     /// problems are left out, because admin tools get them from the broker.
     pub(crate) fn own_problems(&self) -> ProblemList {
-        // `add` ignores a `None`, so each problem is listed only while its condition holds.
         let mut problems = ProblemList::default();
         let stopping = self
             .stopping

@@ -1,7 +1,4 @@
 //! Starts and stops a name server, and runs its periodic tasks.
-//!
-//! Besides serving routes, name servers may form a Raft group. That group elects the master of each *broker set* (a
-//! master and its slaves), and stores each cluster's *catalog*, the cluster-wide settings such as topics and groups.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,15 +28,11 @@ use crate::internal::Embedding;
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
 
-/// Time from the start to the first scan for brokers whose registration has expired.
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
-/// The initial delay and the interval for logging the KV configuration.
 const KV_LOG_DELAY_AND_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(600));
-/// How often the configurations of ordered topics are migrated from the KV file to the catalogs (the replicated cluster
-/// settings).
+/// How often order configurations are migrated from the KV file to the catalogs.
 const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the ACL file is checked for changes.
 const ACL_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a name server did not start.
@@ -74,7 +67,7 @@ pub struct Running {
     monitoring: Option<Monitoring>,
 }
 
-/// Extra inputs for a name server that runs inside `minimq node`, one process with all server roles.
+/// Extra inputs for a name server that runs inside `minimq node`.
 #[derive(Debug, Clone)]
 pub struct InNode {
     /// The expected number of brokers in a set. A set's first master is elected as soon as that many have sent a
@@ -213,7 +206,7 @@ impl Running {
     }
 
     /// Whether this name server's routes include the master of `set`, and the set's queues of `topic` if one is given.
-    /// The topic is not required of a set that the catalog marks as inactive, such as one being drained.
+    /// The topic is not required of an inactive set.
     #[doc(hidden)]
     pub fn routes_to(&self, cluster: &str, set: &str, topic: Option<&str>) -> bool {
         let view = &self.state.view;
@@ -344,7 +337,6 @@ impl State {
         }))
     }
 
-    /// Starts the periodic tasks, and the member of the Raft group.
     pub(crate) fn spawn_tasks(self: &Arc<Self>, stop: &CancellationToken) {
         let period = Duration::from_millis(self.config.get().scan_not_active_broker_interval);
         self.spawn_periodic(

@@ -1,15 +1,13 @@
-//! Tracks how far each broker set (a master and its slaves) has applied its cluster's catalog.
+//! Tracks how far each broker set has applied its cluster's catalog.
 //!
-//! The catalog is the versioned store of cluster-wide settings on the name servers. Each set *follows* it by polling,
-//! and reports its progress in every poll. The reports are kept only in the leading name server's memory. A `Version`
-//! has the id of a catalog and a revision number; revisions are comparable only under the same id.
+//! A set reports its progress in every poll. The reports are kept only in the leader's memory.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::internal::catalog::map::{Follower, Progress, Reason, Refusal, Version};
 use tokio::time::Instant;
 
-/// Maximum number of sets tracked per cluster. Beyond it, the set that has been silent longest is evicted.
+/// Per cluster. Beyond it, the set that has been silent longest is evicted.
 pub(super) const MAX_SETS: usize = 1024;
 /// Limits on `Progress::pending`, the lines of text in which a set tells operators what it could not apply.
 const MAX_PENDING_LINES: usize = 8;
@@ -68,8 +66,8 @@ impl Followers {
             .collect()
     }
 
-    /// Whether the set's software release understands the field `order` (the configuration of an ordered topic) in the
-    /// catalog's topics. `None` if the set has not reported to this leader.
+    /// Whether the set's release understands the field `order` in the catalog's topics. `None` if the set has not
+    /// reported to this leader.
     pub(super) fn supports_order(&self, cluster: &str, set: &str) -> Option<bool> {
         Some(self.by_cluster.get(cluster)?.get(set)?.progress.knows_order)
     }

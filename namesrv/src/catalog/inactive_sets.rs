@@ -1,7 +1,5 @@
-//! Looks up entries in a cluster's catalog, the key-value store of settings that the name servers replicate, chiefly to
-//! find the *inactive* broker sets. A set (a master and its slaves) is inactive if it is draining (read-only) or
-//! retired (out of use). The name server keeps producers away from such a set, even if the set still registers writable
-//! queues.
+//! Finds the inactive sets in a catalog. The name server keeps producers away from such a set, even if the set still
+//! registers writable queues.
 //!
 //! Name servers of different releases may decode a value differently. Their replicas cannot diverge because of that,
 //! since decoded values are used only in answers and never change the replicated state.
@@ -38,13 +36,13 @@ impl Catalogs {
 }
 
 impl Catalog {
-    /// Decodes the entry of type `T` with this name. `None` if it is missing or cannot be decoded.
+    /// `None` if the entry is missing or cannot be decoded.
     pub(super) fn setting<T: Setting>(&self, name: &str) -> Option<T> {
         let stored = self.entries.get(T::KIND.key(name).as_str())?;
         T::decode(&Opaque(stored.value.to_string())).ok()
     }
 
-    /// Iterates over (name, encoded value) of all entries of one kind, such as all sets. Their keys share a prefix.
+    /// The name and the encoded value of each entry of one kind.
     pub(super) fn entries_of_kind(&self, kind: Kind) -> impl Iterator<Item = (&str, &str)> {
         let prefix = Key::from(kind.key(""));
         let entries = self.entries.range(prefix.clone()..);

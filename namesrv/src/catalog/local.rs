@@ -1,6 +1,5 @@
-//! An in-memory stand-in for the name servers' catalog service, for tests. A catalog holds the shared
-//! settings of one cluster. Real name servers replicate catalogs with Raft; this stand-in is always the leader, and
-//! applies each command at once.
+//! An in-memory stand-in for the name servers' catalog service, for tests. It is always the leader, and applies each
+//! command at once.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};

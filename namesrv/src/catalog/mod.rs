@@ -1,20 +1,15 @@
-//! Stores and serves catalogs. A catalog holds the settings that all brokers of a cluster share; to a name server it is
-//! a versioned map of mostly opaque values.
+//! Stores and serves catalogs. The crate's `consensus` module replicates the commands that change them.
 //!
-//! * `state`: the maps, and the commands that change them
-//! * `rules`: validates requests and turns them into commands
-//! * `server`: answers requests at the name server that is the Raft leader
-//! * `updates`: encodes the answers to reads
-//! * `followers`: tracks which catalog version each broker set (a master and its slaves) has applied
-//! * `local`: the same server without Raft, for simulations
+//! To a name server a catalog is a versioned map of opaque values. It decodes only the states of sets
+//! (`inactive_sets`), order configurations (`order`) and accounts (`users`).
 //!
-//! A name server decodes only three kinds of values:
-//!
-//! * `inactive_sets`: the draining or retired broker sets, which producers must avoid
-//! * `order`: the fixed queue lists of ordered topics
-//! * `users`: the accounts, whose administrators may also administer the name server
-//!
-//! The crate's `consensus` module replicates the commands among the name servers with Raft.
+//! - Each edit raises the catalog's *revision*. A *version* is a catalog's id and a revision; revisions are comparable
+//!   only under the same id.
+//! - A *proposal* edits an existing catalog. To detect conflicts, it names the revision at which each of its keys last
+//!   changed.
+//! - *Staging* uploads a new catalog as a *draft*, in the steps begin, add and publish. The last step replaces the
+//!   cluster's catalog.
+//! - The *followers* of a catalog are the broker sets that poll and apply it, not Raft followers.
 
 mod followers;
 mod inactive_sets;

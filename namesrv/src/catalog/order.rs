@@ -1,9 +1,7 @@
-//! Reads and changes order configurations in the catalogs (the shared settings of clusters). An order configuration
-//! such as `broker-a:4;broker-b:4` fixes the broker sets and queue counts over which producers spread the keys of an
-//! ordered topic. It is stored in the topic's entry; if several clusters have the topic, one entry holds it for all.
+//! Reads and changes order configurations in the catalogs. Each is stored in its topic's entry; if several clusters
+//! have the topic, one entry holds it for all.
 //!
-//! A "set" is a broker set: a master and its slaves. It is active unless it is being drained or has been retired. A
-//! resize changes an ordered topic's queues, and pauses its sends meanwhile.
+//! A resize changes an ordered topic's queues, and pauses its sends meanwhile.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,8 +37,7 @@ impl fmt::Display for Part<'_> {
     }
 }
 
-/// Parses an order configuration strictly: producers receive it in the topic's route, and cannot send if it is
-/// malformed.
+/// Parses strictly, because producers receive the value in the topic's route, and cannot send if it is malformed.
 fn parse(order: &str) -> Result<Vec<Part<'_>>, OrderError> {
     let parts = order.split_terminator(';').map(|text| {
         let part = text.split_once(':').and_then(|(set, queues)| {
@@ -154,9 +151,8 @@ impl Catalogs {
             .unwrap_or_else(|| Vec::from_iter(parts.iter().map(Part::to_string)).join(";")))
     }
 
-    /// Builds the catalog proposal for a change, and returns it with the name of the catalog's cluster. Returns `None`
-    /// if no catalog has the topic, or if some broker set cannot handle the `order` field yet. `followers` holds what
-    /// the brokers have reported to this leader.
+    /// Returns the proposal with the name of its cluster, or `None` if no catalog has the topic, or if some broker set
+    /// cannot handle the `order` field yet.
     pub(super) fn propose_order(
         &self,
         topic: &str,

@@ -1,9 +1,5 @@
-//! Validates requests to change a catalog (a cluster's shared settings, as keys and values), and turns them into
-//! commands for the Raft log. Refused requests never reach the log.
-//!
-//! A *proposal* edits an existing catalog. Each edit raises the catalog's *revision*, and each key stores the revision
-//! of its last change, which a proposal must name to detect conflicts. *Staging* builds a new catalog as a draft, in
-//! three steps: begin, add and publish.
+//! Validates requests to change a catalog, and turns them into commands for the Raft log. Refused requests never reach
+//! the log.
 
 use minimq_protocol::internal::catalog::map::{
     ABSENT, Entry, MAX_CATALOG_BYTES, MAX_COMMAND_BYTES, Proposal, RESERVED_BYTES, Reason, Refusal,
@@ -23,7 +19,6 @@ const USUAL_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES;
 /// the reserve. The other half stays free for deletions and urgent changes.
 const DRAFT_LIMIT: usize = MAX_CATALOG_BYTES - RESERVED_BYTES / 2;
 
-/// A request that has passed the checks.
 pub(super) struct Accepted {
     /// `None`: there is nothing to change.
     pub(super) command: Option<CatalogCommand>,

@@ -1,6 +1,4 @@
-//! Serves reads, long polls, changes and status queries for catalogs at the name server that is the Raft leader.
-//! A *catalog* holds the shared settings of one cluster. Its *followers* are the broker sets (each a master and its
-//! slaves) that poll and apply it, not Raft followers.
+//! Serves reads, long polls, changes and status queries for catalogs at the leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -93,7 +91,7 @@ impl CatalogServer {
         self.write_lock.lock().await
     }
 
-    /// Answers a catalog request. The caller must have checked the sender's rights.
+    /// The caller must have checked the sender's rights.
     pub(crate) async fn answer(&self, log: &impl CommandLog, request: &Command) -> Command {
         match self.handle(log, request).await {
             Ok(body) => Command::response_to(request, response::SUCCESS).with_body(body),
@@ -151,7 +149,6 @@ impl CatalogServer {
         let cluster = header.cluster;
         let exists = || log.catalogs().borrow().get(cluster).is_some();
         log.catch_up().await?;
-        // A master's poll also reports how far its broker set has applied the catalog.
         if let Some(progress) = read.progress.take().filter(|_| exists()) {
             rules::check_name("the name of a set", &progress.set)?;
             self.followers
@@ -204,8 +201,6 @@ impl CatalogServer {
         Ok(status)
     }
 
-    /// Validates and commits a proposal (edits of the existing catalog) or a staging step (part of the upload of a new
-    /// one).
     async fn change(
         &self,
         log: &impl CommandLog,
@@ -244,9 +239,8 @@ impl CatalogServer {
         Ok(version)
     }
 
-    /// Changes a topic's order configuration, the fixed list of queues to which producers map keys. Returns the
-    /// catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can store the
-    /// configuration now.
+    /// Returns the catalogs' change counter ([`Catalogs::sequence`]) after the change, or `None` if no catalog can
+    /// store the configuration now.
     pub(crate) async fn change_order(
         &self,
         log: &impl CommandLog,

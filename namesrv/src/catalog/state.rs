@@ -1,12 +1,8 @@
-//! The replicated state of all catalogs. A catalog is a versioned key-value map of the settings that a cluster's
-//! brokers share. The serialized form of these types is part of the Raft log.
+//! The replicated state of all catalogs. The serialized form of these types is part of the Raft log.
 //!
 //! Only the Raft leader validates a command (revisions and size limits). Applying it merely checks that no other
 //! command came in between, by comparing a sequence number. Name servers therefore reach the same state even if their
 //! releases have different validation rules.
-//!
-//! A whole new catalog is uploaded in several commands as a *draft*, which replaces the cluster's catalog when it is
-//! published.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -20,14 +16,13 @@ pub(super) const MAX_HISTORY: usize = 256;
 
 pub(super) type Key = Arc<str>;
 
-/// The catalogs of all clusters. A clone is cheap.
+/// A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalogs {
     /// Counts the commands that were applied.
     pub(crate) sequence: u64,
     by_cluster: BTreeMap<String, Arc<Catalog>>,
-    /// A new catalog that is being uploaded. All clusters share this one slot, so that abandoned drafts do not
-    /// accumulate.
+    /// All clusters share this one slot, so that abandoned drafts do not accumulate.
     draft: Option<Draft>,
     /// Whether the name servers must authenticate requests for catalogs, which may hold passwords. Set by the first
     /// command that asks for it. Never reset, because a name server cannot tell whether any secret remains.
@@ -41,7 +36,6 @@ struct Draft {
     catalog: Arc<Catalog>,
 }
 
-/// The catalog of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Catalog {
     pub(super) id: String,
@@ -82,7 +76,6 @@ impl fmt::Debug for Stored {
 /// New values by key. `None` removes a key.
 pub(super) type Writes = BTreeMap<Key, Option<Stored>>;
 
-/// A change of one cluster's catalog or draft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CatalogCommand {
     /// The [`Catalogs::sequence`] against which the command was validated.
@@ -121,7 +114,6 @@ impl CatalogCommand {
         writes.keys().chain(values).map(|text| text.len()).sum()
     }
 
-    /// The cluster whose draft this command publishes, if it publishes one.
     pub(crate) fn published_cluster(&self) -> Option<&str> {
         (self.change == Change::PublishDraft).then_some(&self.cluster)
     }
@@ -133,7 +125,6 @@ impl Catalogs {
         self.sequence > 0
     }
 
-    /// The clusters that have a catalog.
     pub(crate) fn clusters(&self) -> impl Iterator<Item = &str> {
         self.by_cluster.keys().map(String::as_str)
     }

@@ -1,6 +1,5 @@
-//! Encodes the name server's answer to a read of a catalog, the versioned key-value table of a cluster's shared
-//! settings. The answer has the changes since the version that the reader knows or, if those are unavailable, the whole
-//! catalog.
+//! Encodes the answer to a read of a catalog: the changes since the version that the reader knows or, if those are
+//! unavailable, the whole catalog.
 
 use std::sync::Arc;
 
@@ -19,7 +18,6 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 /// Encodes one answer at a time, so that catalog reads use at most one CPU core and do not delay elections.
 #[derive(Debug)]
 pub(super) struct UpdateEncoder {
-    /// Whether this name server has access control enabled. Reported in every answer.
     checks_access: bool,
     /// The last full catalog encoded. When a cluster starts, all its masters request the same one.
     cache: Mutex<Option<CachedFullCatalog>>,
@@ -107,7 +105,7 @@ impl UpdateEncoder {
     }
 }
 
-/// Sets the update's version and adds the entries with these keys. An incremental update lists missing keys as removed.
+/// An incremental update lists the keys that the catalog lacks as removed.
 fn add_entries<'a>(
     update: &mut Update,
     catalog: &Catalog,

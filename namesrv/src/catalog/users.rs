@@ -1,6 +1,4 @@
-//! Extracts the user accounts from the catalogs that this name server stores. A *catalog* is one cluster's shared
-//! settings: a sorted key-value map in which each entry has a revision. The name server needs the accounts because it
-//! accepts a cluster's administrators as its own.
+//! Extracts the user accounts from the catalogs, because a name server accepts a cluster's administrators as its own.
 
 use std::ops::Bound;
 
@@ -11,8 +9,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use super::state::{Catalog, Catalogs, Key, Stored};
 
 impl Catalogs {
-    /// Copies the user entries into one [`Content`] for each catalog. Values are wrapped in `Opaque`, which keeps
-    /// passwords out of debug output.
+    /// One [`Content`] for each catalog. `Opaque` keeps the passwords out of debug output.
     pub(crate) fn users(&self) -> Vec<Content> {
         let to_keyed_entry = |(key, stored): (&Key, &Stored)| {
             let entry = Entry::new(

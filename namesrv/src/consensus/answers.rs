@@ -1,11 +1,5 @@
-//! Handles the requests to the name servers' Raft group, which elects the master of each broker set (a master and its
-//! slaves): heartbeats from brokers (`REPORT_MEMBER`), Raft messages from peers (`AGREE`), and requests from tools
-//! (`ControllerRequestProcessor` of RocketMQ 5.x).
-//!
-//! `self.state_machine` is the state that Raft has committed: each set's members, master, and *epoch* (the number of
-//! its master's term). `self.brokers` is what this name server has learned from heartbeats. A *store* id identifies the
-//! data on a server's disk, so that a wiped server is not mistaken for its former self. The *step* of an `AGREE`
-//! request is its message type.
+//! Handles the requests to the Raft group: heartbeats from brokers (`REPORT_MEMBER`), Raft messages from peers
+//! (`AGREE`), and requests from tools (`ControllerRequestProcessor` of RocketMQ 5.x).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -59,7 +53,6 @@ pub(super) fn refuse<T>(reason: impl Into<String>) -> Result<T, Refusal> {
 }
 
 impl Consensus {
-    /// Whether this module handles the request.
     pub(crate) fn handles(code: i32) -> bool {
         [
             request::REPORT_MEMBER,
@@ -161,9 +154,8 @@ impl Consensus {
         is_ahead() && self.leads() && self.confirm_leadership().await.is_ok() && is_ahead()
     }
 
-    /// Records a broker's heartbeat, and answers with its set's master, epoch and in-sync set. That answer is how the
-    /// broker learns its role, and how a master is told to step down. An empty answer names no master, and so gives the
-    /// broker no role.
+    /// Records a broker's heartbeat. The answer is how the broker learns its role, and how a master is told to step
+    /// down. An empty answer names no master, and so gives the broker no role.
     fn handle_heartbeat(
         &self,
         request: &Command,
@@ -193,9 +185,8 @@ impl Consensus {
                 );
             }
         }
-        // Record the heartbeat. `Twice` means that a broker with the same `brokerId` but another store still counts as
-        // alive. If the sender looks like its replacement, it is not refused, but gets no role until the old broker
-        // times out.
+        // `Twice` means that a broker with the same `brokerId` but another store still counts as alive. If the sender
+        // looks like its replacement, it is not refused, but gets no role until the old broker times out.
         let mut brokers = self.brokers.lock();
         match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
@@ -207,8 +198,6 @@ impl Consensus {
         if let Some(ms) = request.ext.get(HEARTBEAT_TIMEOUT_FIELD) {
             brokers.watch(&heartbeat, ms.parse()?, connection);
         }
-        // Update the broker's health, and collect the reasons for a master to step down: a slow disk, an
-        // administrator's request, or failed writes.
         let health_sample = request.ext.get(HEALTH_FIELD);
         let health_sample = health_sample.map(|json| HealthSample::from_json(json.as_bytes()));
         let health_sample = health_sample.transpose()?.unwrap_or_default();
@@ -234,8 +223,8 @@ impl Consensus {
                 heartbeat.broker_addr
             );
         }
-        // Build the answer. A broker gets an empty set, and so no role, if its store id differs from the committed one,
-        // or if its store has lost the record of its own election.
+        // A broker gets an empty set, and so no role, if its store id differs from the committed one, or if its store
+        // has lost the record of its own election.
         let set = if may_take_role {
             set
         } else {
@@ -267,7 +256,6 @@ impl Consensus {
         }))
     }
 
-    /// Handles an administrator's request for another master.
     async fn handle_elect_request(&self, request: &Command) -> Result<(), Refusal> {
         let header: ElectMemberRequest<'_> = request.header()?;
         self.confirm_leadership().await?;
@@ -285,7 +273,6 @@ impl Consensus {
         }
     }
 
-    /// Handles an administrator's request to remove a broker from its set.
     async fn handle_remove_request(&self, request: &Command) -> Result<(), Refusal> {
         let header: RemoveMemberRequest<'_> = request.header()?;
         self.confirm_leadership().await?;
@@ -297,7 +284,6 @@ impl Consensus {
         self.write(command?).await
     }
 
-    /// Handles a request from another name server.
     async fn handle_peer_request(&self, request: &Command) -> Result<Vec<u8>, Refusal> {
         let header: AgreeRequest<'_> = request.header()?;
         let id = self.id;
@@ -361,7 +347,6 @@ impl Consensus {
                 let snapshot = Snapshot { meta, snapshot };
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
             }
-            // Not a Raft message: a peer forwards a change to the queue list of an ordered topic.
             step::ORDER => {
                 let (topic, change): (String, _) = serde_json::from_slice(&request.body)?;
                 json(
@@ -375,7 +360,6 @@ impl Consensus {
         }
     }
 
-    /// This name server's identity, capabilities and view of the group, for its peers.
     pub(super) fn hello(&self) -> Hello {
         let membership = self
             .raft

@@ -1,5 +1,4 @@
-//! The Raft election timer: decides when this name server stands for leader. (The *leader* is a name server. One of its
-//! jobs is to elect the brokers' *masters*.)
+//! The Raft election timer, which decides when this name server stands for leader.
 //!
 //! openraft's own timer has fixed timeouts, and each attempt needs new fsyncs, so with slow disks no election would
 //! ever succeed. This timer waits longer if the disk is slow. It also sends the vote requests for the next term itself
@@ -20,7 +19,6 @@ use super::peers::ServerId;
 use super::{Consensus, Types};
 
 const TICK: Duration = Duration::from_millis(100);
-/// How long a leader may be silent.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this silence the leader is probed, with a request that needs no disk I/O. Its heartbeats normally come every
 /// 750 ms.
@@ -28,7 +26,6 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay between the probes of successive followers, so that one wins the election before the next starts.
 const STAGGER: Duration = Duration::from_millis(300);
-/// How long an election may take.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before its first heartbeat, a winner does three fsyncs: for its own vote, for the record that it has won, and for
 /// its first log entry. The fourth is a margin.
@@ -53,7 +50,6 @@ impl Consensus {
         loop {
             // Jitter keeps two name servers from starting together.
             let jitter = Duration::from_millis(fastrand::u64(..1_000));
-            // Wait until the timer expires, or until a probe shows earlier that the leader is gone.
             let mut is_early_attempt = false;
             while !is_early_attempt && !self.poll_election_timer(raft, jitter) {
                 tokio::time::sleep(TICK).await;
@@ -133,7 +129,7 @@ impl Consensus {
         self.log.sync_time().min(MAX_FSYNC_TIME) * FSYNCS_PER_ELECTION
     }
 
-    /// Returns whether the election timer has expired. First resets the timer if it should not be running.
+    /// Returns whether the election timer has expired.
     fn poll_election_timer(&self, raft: &Raft<Types>, jitter: Duration) -> bool {
         let metrics = raft.metrics().borrow().clone();
         let mut voters = metrics.membership_config.membership().voter_ids();

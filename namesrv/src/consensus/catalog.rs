@@ -1,6 +1,5 @@
-//! Replicates the [catalogs](crate::catalog) among the name servers with Raft. A catalog is the key-value table of one
-//! cluster's shared settings, and a *command* is a Raft log entry that changes it. This file has the linearizable
-//! reads, the writes, and the check that all peers support catalogs.
+//! Replicates the [catalogs](crate::catalog) with Raft: linearizable reads, writes, and the check that all peers
+//! support catalogs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,8 +34,6 @@ pub(super) struct LeadershipCheck {
 }
 
 impl Hello {
-    /// Fails unless the peer that sent this `Hello` (its self-description) supports catalogs and, if
-    /// `needs_access_control`, has access control enabled.
     pub(super) fn ensure_supports_catalogs(
         &self,
         id: ServerId,
@@ -105,8 +102,8 @@ impl Consensus {
         self.catalogs().borrow().clone()
     }
 
-    /// Changes a topic's order configuration (the fixed list of queues for ordered sends) through the leader, and waits
-    /// until the change is applied here. Returns `false` if no catalog can store the configuration now.
+    /// Changes a topic's order configuration through the leader, and waits until the change is applied here. Returns
+    /// `false` if no catalog can store the configuration now.
     pub(crate) async fn change_order(
         &self,
         topic: &str,

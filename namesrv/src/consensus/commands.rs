@@ -1,13 +1,7 @@
-//! Derives Raft commands from the brokers' heartbeats and from administrators' requests. The commands change the
-//! members, the master or the *in-sync set* (the members that have all acknowledged messages) of a broker set (the
-//! brokers that replicate one log).
+//! Derives Raft commands from the brokers' heartbeats and from administrators' requests.
 //!
 //! Two views of the broker sets are compared. The argument `sets` is the state that Raft has committed. `self.sets` has
 //! the latest heartbeat of each broker, as received by this name server.
-//!
-//! A set's `epoch` rises with each election of a master, and its `version` with each change of the in-sync set. A
-//! command carries the values from which it was derived, and is rejected if either has changed by the time it is
-//! applied.
 
 use std::collections::BTreeMap;
 
@@ -143,7 +137,6 @@ impl Brokers {
         brokers: &BTreeMap<i64, Broker>,
         now: i64,
     ) -> Option<Decision> {
-        // Epoch 0 means that the set has never had a master.
         let size = self.set_size.filter(|_| set.epoch == 0)?;
         let is_member = |id: &i64, broker: &Broker| {
             set.members.get(id) == Some(&broker.member) && !broker.heartbeat.leaving
@@ -218,7 +211,6 @@ impl Brokers {
             })
         };
         let never_had_master = set.epoch == 0;
-        // `intact`: the broker's log still has every message that it acknowledged.
         let has_all_messages = |id: i64| {
             let is_intact = brokers
                 .get(&id)
@@ -326,8 +318,8 @@ impl Brokers {
 /// The next epoch: greater than any that a broker of the set has seen.
 ///
 /// The number also tells the members whether they may discard confirmed messages that the new master lacks. Epochs are
-/// divided into ranges of equal size, called *generations*, and only a jump to a later generation permits that. With
-/// `accepts_loss`, the result is therefore the first epoch of the next generation.
+/// divided into *generations* of equal size, and only a jump to a later generation permits that. With `accepts_loss`,
+/// the result is therefore the first epoch of the next generation.
 fn next_epoch(set: &BrokerSet, heartbeats: &BTreeMap<i64, &Heartbeat>, accepts_loss: bool) -> i64 {
     let newest = heartbeats.values().map(|heartbeat| heartbeat.newest_epoch);
     let newest = newest.fold(set.epoch, i64::max);

@@ -17,7 +17,6 @@ const SNAPSHOT_AFTER_BYTES: usize = MAX_CATALOG_BYTES / 2;
 const KEPT_BYTES: usize = 512 << 10;
 
 impl Consensus {
-    /// Makes snapshots and purges the log when it has grown too large.
     pub(super) async fn limit_log_size(&self, raft: &Raft<Types>) -> Infallible {
         let mut planner = CompactionPlanner::default();
         loop {
@@ -34,7 +33,7 @@ impl Consensus {
     }
 }
 
-/// The steps that bring the log within its limits. The default has none.
+/// The default does nothing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Compaction {
     pub(super) makes_snapshot: bool,

@@ -1,16 +1,14 @@
-//! Chooses the master of a broker set (the brokers that replicate one log), as a pure function of the state committed
-//! in Raft and the brokers' heartbeats. The leading name server calls it after each heartbeat. Each election begins a
-//! new, higher *epoch*. The maps are keyed by `brokerId`.
+//! Chooses the master of a broker set, as a pure function of the committed state and the brokers' heartbeats. The maps
+//! are keyed by `brokerId`.
 //!
-//! The *in-sync set* holds the brokers that have received all acknowledged messages. When the master is lost, its
-//! successor is the first of these that is alive and electable:
+//! When the master is lost, its successor is the first of these that is alive and electable:
 //!
-//! 1. The administrator's choice, if it is in sync and its log is *intact*: it has lost nothing in a power cut.
+//! 1. The administrator's choice, if it is in sync and intact.
 //! 2. The in-sync broker with the most complete intact log, preferably one without recent failures.
 //! 3. If all in-sync brokers are alive but none is intact, the broker with the most complete log.
 //! 4. With `enableElectUncleanMaster`, the broker with the most complete log in any case.
 //!
-//! The last two are *unclean* elections, which may lose acknowledged messages.
+//! The last two elections are unclean.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +18,10 @@ use super::state::BrokerSet;
 /// that).
 pub(crate) const HEARTBEAT_TIMEOUT_MS: i64 = 5_000;
 
-/// A broker's last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Heartbeat {
     /// Time of arrival, on this name server's clock.
     pub(super) at_ms: i64,
-    /// The id of the broker's store.
     pub(super) store: String,
     /// The epoch in which the broker is master or follows one; 0 after a start.
     pub(super) epoch: i64,
@@ -33,11 +29,8 @@ pub(super) struct Heartbeat {
     pub(super) newest_epoch: i64,
     /// The epoch of the last message in its log.
     pub(super) log_epoch: i64,
-    /// Where its log ends.
     pub(super) log_end: i64,
-    /// Whether its log has every message it acknowledged. A power cut makes this false.
     pub(super) intact: bool,
-    /// Whether it may become master.
     pub(super) electable: bool,
     /// Whether it is stopping.
     pub(super) leaving: bool,
@@ -66,7 +59,6 @@ impl Heartbeat {
 /// Times on the clock of this name server, ms.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElectionTimes {
-    /// Now.
     pub(super) now: i64,
     /// When this name server began to receive heartbeats.
     pub(super) listening_since: i64,
@@ -76,16 +68,12 @@ pub(super) struct ElectionTimes {
     pub(super) heartbeat_timeout: i64,
 }
 
-/// The decision about a set's master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// No change: the master stays, or other brokers still have time to report.
     Wait,
-    /// A new master.
     Elect {
-        /// Its `brokerId`.
         master: i64,
-        /// The new in-sync set.
         in_sync: BTreeSet<i64>,
         /// Whether acknowledged messages may be lost, which is logged as an error.
         may_lose_messages: bool,
@@ -94,18 +82,14 @@ pub(super) enum Decision {
     NoCandidate(NoMasterReason),
 }
 
-/// Why no master can be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoMasterReason {
-    /// The first master of a set is brokerId 0.
     #[error("the first master of a broker set is the broker with brokerId=0, which is not there")]
     BrokerZeroMissing,
-    /// Another broker of a new set has more messages.
     #[error(
         "the broker with brokerId={0} has more messages than the one with brokerId=0; elect one with `mqadmin broker elect`"
     )]
     LongerLog(i64),
-    /// Only unreachable brokers have all acknowledged messages.
     #[error(
         "no broker is there that has all acknowledged messages and may become master. Start one of the last in-sync set, or elect \
          another with `mqadmin broker elect`, and lose what only those have"
@@ -113,8 +97,7 @@ pub(super) enum NoMasterReason {
     NoInSyncCandidate,
 }
 
-/// Decides the master of one set. `preferred` is the broker that an administrator has asked for. With `unclean`
-/// (`enableElectUncleanMaster`), a broker outside the in-sync set may become master if no other can.
+/// `preferred` is the broker that an administrator has asked for, and `unclean` is `enableElectUncleanMaster`.
 pub(super) fn decide(
     set: &BrokerSet,
     heartbeats: &BTreeMap<i64, &Heartbeat>,
@@ -136,7 +119,6 @@ pub(super) fn decide(
     });
     // Silence means nothing until this name server has listened for a full timeout.
     let is_warmed_up = times.now - times.listening_since > times.heartbeat_timeout;
-    // The set has never had a master.
     if set.epoch == 0 {
         return if is_warmed_up {
             elect_first(&alive)
@@ -193,7 +175,6 @@ pub(super) fn decide(
     }
 }
 
-/// Elects the first master of a set.
 pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
     let Some(zero) = alive.get(&0).filter(|zero| zero.electable) else {
         return Decision::NoCandidate(NoMasterReason::BrokerZeroMissing);
@@ -258,7 +239,6 @@ pub(super) fn elect_successor(
     }
 }
 
-/// An unclean election, which may lose acknowledged messages.
 fn elect_unclean(master: i64) -> Decision {
     Decision::Elect {
         master,

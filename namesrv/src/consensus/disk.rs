@@ -53,7 +53,7 @@ pub(super) struct RealFolder {
 }
 
 impl RealFolder {
-    /// Opens and locks the folder, creating it if necessary. Fails with `WouldBlock` if another process holds the lock.
+    /// Creates the folder if necessary. Fails with `WouldBlock` if another process holds the lock.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         minimq_common::internal::create_private_folder(path)?;
         let handle = File::open(path)?;

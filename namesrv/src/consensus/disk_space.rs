@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Tracks whether the disk of the Raft log is full.
 #[derive(Debug)]
 pub(super) struct DiskSpace {
     folder: PathBuf,
@@ -40,7 +39,6 @@ impl DiskSpace {
         }
     }
 
-    /// The cause and the remedy, while the disk is full.
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }

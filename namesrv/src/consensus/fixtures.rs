@@ -1,4 +1,4 @@
-//! Test fixtures for master elections: a broker set (a master and two slaves) and its heartbeats.
+//! Test fixtures for master elections.
 
 use minimq_protocol::header::ReportMemberRequest;
 

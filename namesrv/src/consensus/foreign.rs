@@ -54,7 +54,6 @@ impl Consensus {
         if !self.is_minority_of(peer_count) && self.leader().is_some() {
             return None;
         }
-        // A `hello` is the self-description that name servers exchange. It includes the members of the sender's group.
         let local_group = self.hello().into_group(self.id)?;
         superseding_peer(&local_group, &self.ask_for_groups().await, peer_count)
     }
@@ -74,7 +73,6 @@ impl Consensus {
         }
     }
 
-    /// The groups of the peers that answer and have one.
     async fn ask_for_groups(&self) -> BTreeMap<ServerId, Members> {
         let mut groups = BTreeMap::new();
         for id in self.peers.ids().filter(|id| *id != self.id) {

@@ -1,5 +1,4 @@
-//! Detects unhealthy brokers: members of a broker set (a master and its slaves) that still send heartbeats (*reports*)
-//! to the name servers, but slow down or block the set.
+//! Detects unhealthy brokers: members that still send heartbeats, but slow down or block their set.
 //!
 //! | member | consequence |
 //! |---|---|
@@ -7,13 +6,11 @@
 //! | a master whose disk is slow | asked to hand its role over to a slave |
 //! | a slave whose disk is slow | reported to its master, which drops it from the in-sync set if enough others remain |
 //!
-//! `update_health` evaluates each heartbeat, and decides on the handover. `replace_unhealthy_master` decides on the
-//! election, and `unhealthy_members` lists what is reported to the brokers. Any problem also counts as a *write
-//! failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for that member, and elections avoid it.
+//! Any problem also counts as a *write failure*: for `WRITE_FAILURE_PENALTY_MS`, `can_write` is false for that member,
+//! and elections avoid it.
 //!
 //! A member counts as unhealthy only compared with healthy ones, because no failover helps if all have the same
-//! problem. A false positive loses no messages: each slave has promised the old master not to take over for a while (a
-//! lease), and the new master first waits for its promise to expire.
+//! problem. A false positive loses no messages, because the new master first waits for its lease to expire.
 
 use std::collections::BTreeMap;
 
@@ -42,13 +39,13 @@ const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
-/// What the reports of one member have shown about its health. Times are those of this name server, ms.
+/// Times are those of this name server, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
     sample: HealthSample,
     /// When the member last reported a stall longer than [`STALL_MS`].
     last_stall_at_ms: Option<i64>,
-    /// Since when the member has been a master that its slaves cannot reach.
+    /// Since when the member has been an isolated master.
     isolated_since_ms: Option<i64>,
     /// Until when the member is reported as unreachable, after it was isolated for longer than `MAX_ISOLATION_MS`.
     unreachable_until_ms: i64,
@@ -171,8 +168,7 @@ pub(super) fn live_members<'b>(
 }
 
 impl Brokers {
-    /// Updates a member's health from the `sample` in its heartbeat. Returns whether it is a slow master that has to
-    /// hand over.
+    /// Returns whether the member is a slow master that has to hand over.
     pub(crate) fn update_health(
         &mut self,
         report: &ReportMemberRequest<'_>,
@@ -212,7 +208,6 @@ impl Brokers {
         broker.health.is_slow(now) && self.record_write_failure(report, set, now)
     }
 
-    /// The slow and the unreachable members of a set.
     pub(crate) fn unhealthy_members(&self, set: &str, now: i64) -> UnhealthyMembers {
         let ids = |is_affected: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
@@ -225,8 +220,7 @@ impl Brokers {
         verdict
     }
 
-    /// The in-sync slaves that could replace an unhealthy master now. They follow it in the current epoch, have lost no
-    /// acknowledged messages (`intact`), and are neither stalled nor suspected of being down.
+    /// The in-sync slaves that could replace an unhealthy master now.
     fn successors<'b>(
         &'b self,
         set: &'b BrokerSet,

@@ -1,9 +1,5 @@
-//! The latest heartbeat (a *report*) of each broker, from which the name servers elect the master of each broker *set*
-//! (the replicas with one broker name). This state is not replicated: every broker reports to every name server, so any
-//! of them can become the Raft leader at any time.
-//!
-//! Each election starts a new *epoch* of the set. A broker's *store* is the unique id of its data folder, which
-//! distinguishes two brokers that claim the same `brokerId`.
+//! The latest heartbeat of each broker. This state is not replicated: every broker reports to every name server, so any
+//! of them can become the leader at any time.
 //!
 //! The handler of a heartbeat calls these methods in order:
 //!
@@ -35,7 +31,6 @@ pub struct Brokers {
     pub(super) sets: BTreeMap<String, BTreeMap<i64, Broker>>,
     /// By set name: `(the set's epoch, the time in ms when this name server learned of it)`.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
-    /// The brokers that administrators want as masters.
     pub(super) requested_masters: BTreeMap<String, RequestedMaster>,
     /// The last logged reason why each set has no master.
     pub(super) no_master_reasons: BTreeMap<String, NoMasterReason>,
@@ -48,7 +43,6 @@ pub(super) struct RequestedMaster {
     pub(super) id: Option<i64>,
     /// The `brokerId` of the present master, and its epoch.
     pub(super) replaces: (i64, i64),
-    /// When the request expires.
     pub(super) until_ms: i64,
 }
 
@@ -333,7 +327,6 @@ impl Brokers {
         })
     }
 
-    /// Whether a broker has reported recently.
     pub(super) fn is_alive(&self, set: &str, id: i64, now: i64) -> bool {
         let broker = self.sets.get(set).and_then(|brokers| brokers.get(&id));
         broker.is_some_and(|broker| broker.is_alive(now))

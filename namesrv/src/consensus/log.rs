@@ -5,11 +5,8 @@
 //! A record: 4 bytes [`MAGIC`], length of the JSON (4), how much of the file was synced when it was written (8), CRC-32
 //! of both numbers and the JSON (4), the JSON. Numbers are big-endian.
 //!
-//! After a power failure the file may end with torn records that were never synced: they are truncated. Corruption in
-//! the synced part invalidates the whole log, because a name server that forgot its vote could elect two leaders.
-//!
-//! A server that loses its log keeps its configured id, but rejoins under a new Raft id (an *incarnation*). The log may
-//! contain *catalogs*, the settings of broker clusters, which include passwords.
+//! After a power failure the file may end with torn records that were never synced: they are truncated. Damage in the
+//! synced part invalidates the whole log, because a name server that forgot its vote could elect two leaders.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,14 +36,12 @@ const HEADER_LEN: usize = 20;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
-/// One record of the log file.
+/// The log may contain catalogs, and therefore passwords.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The first record: the Raft id and identity of the server that owns the log.
     Owner(u64, ServerIdentity),
-    /// A new vote.
     Vote(Vote<u64>),
-    /// An appended Raft entry.
     Entry(Entry<Types>),
     /// Entries from this index on are removed.
     Truncate(u64),
@@ -110,7 +105,7 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
-    /// Whether the log or snapshot holds a catalog (cluster settings) of brokers that use access control.
+    /// Whether the log or snapshot holds a catalog of brokers that use access control.
     pub(super) fn needs_access_control(&self) -> bool {
         let mut commands = self.entries.values().filter_map(catalog_command);
         self.snapshot
@@ -119,7 +114,6 @@ impl Content {
             || commands.any(|command| command.needs_access_control)
     }
 
-    /// Whether the log or snapshot holds any catalog data.
     pub(super) fn has_catalog(&self) -> bool {
         self.snapshot
             .as_ref()
@@ -188,12 +182,12 @@ pub enum LogError {
     Damaged {
         /// The folder.
         path: PathBuf,
-        /// The offset at which the corruption starts.
+        /// The offset at which the damage starts.
         at: usize,
     },
 }
 
-/// What to do if the synced part of the log is corrupt.
+/// What to do if the synced part of the log is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfCorrupt {
     /// Fail to start. Used if there is no peer to copy the log from, so that only an operator can decide to discard it.
@@ -202,7 +196,6 @@ pub(super) enum IfCorrupt {
     Rejoin,
 }
 
-/// The file and its content.
 #[derive(Debug)]
 pub(super) struct Log {
     content: Mutex<Content>,
@@ -233,13 +226,12 @@ impl Drop for WriteInFlight<'_> {
 struct Writer {
     folder: Arc<dyn Folder>,
     file: Box<dyn LogFile>,
-    /// The length of the file.
     end: u64,
     /// The length of the file at its last fsync.
     synced: u64,
     /// The file is compacted when it exceeds this length.
     compaction_threshold: u64,
-    /// Whether only its owner can read the file. Catalogs hold passwords.
+    /// Whether only its owner can read the file.
     is_private: bool,
     /// After a failed write or sync, the content on disk is unknown.
     failure: Option<String>,
@@ -262,7 +254,7 @@ impl Log {
         let (mut content, end) = match replay(&bytes) {
             Ok(read) => read,
             Err(at) => {
-                // Start an empty log under a fresh Raft id (an incarnation), because the votes of the old id are lost.
+                // The votes of the old id are lost, so the empty log belongs to a new incarnation.
                 let raft_id = ServerId(id).new_incarnation();
                 let Some(raft_id) = raft_id.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
@@ -289,7 +281,6 @@ impl Log {
         };
         match &content.owner {
             None => content.owner = Some((id, ServerIdentity::new())),
-            // `from_raft_id` maps any incarnation back to the server's configured id.
             Some((raft_id, _)) if ServerId::from_raft_id(*raft_id).0 != id => {
                 let is = ServerId::from_raft_id(*raft_id).0;
                 return Err(LogError::Owner { path, is, id });
@@ -325,17 +316,14 @@ impl Log {
         Ok(())
     }
 
-    /// Reads the content.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Content) -> T) -> T {
         read(&self.content.lock())
     }
 
-    /// Whether a write is in flight.
     pub(super) fn is_writing(&self) -> bool {
         !self.write_starts.lock().is_empty()
     }
 
-    /// Whether a write has been in flight for longer than `STALLED_AFTER`.
     pub(super) fn is_stalled(&self) -> bool {
         let oldest = self.write_starts.lock().first().copied();
         oldest.is_some_and(|start| start.elapsed() > STALLED_AFTER)
@@ -364,7 +352,7 @@ impl Log {
         written.await.map_err(io::Error::other)?
     }
 
-    /// Appends records, and fsyncs them if `sync` is set. Blocks, and waits for free space if the disk is full.
+    /// Blocks, and waits for free space if the disk is full.
     pub(super) fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
         // Encode before locking: a snapshot takes long to encode, and votes need the lock.
         let json_records: Vec<Vec<u8>> = records
@@ -422,7 +410,6 @@ impl Writer {
         error
     }
 
-    /// Replaces the file with one that has these records.
     fn replace(&mut self, records: &[Record]) -> io::Result<()> {
         let mut bytes = Vec::new();
         for record in records {
@@ -471,7 +458,7 @@ fn checksum(header_fields: &[u8], json: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Replays a file. Returns the content and the end of the last valid record, or the offset of a corruption that a power
+/// Replays a file. Returns the content and the end of the last valid record, or the offset of damage that a power
 /// failure cannot explain.
 fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
     let (mut content, mut at) = (Content::default(), 0);

@@ -1,20 +1,17 @@
-//! Runs this name server as a member of the name servers' Raft group: bootstrap, membership changes, and the loop in
-//! which the leader elects the master of each broker *set* (a master and its slaves) from the brokers' heartbeats.
+//! Runs this name server as a member of the Raft group: bootstrap, membership changes, and the loop in which the leader
+//! elects masters.
 //!
 //! The group is bootstrapped from the setting `controllerDLegerPeers` only once all peers are reachable and have the
-//! same list, which prevents two separate groups. Afterwards the leader keeps the voters in line with that list. Peers
-//! exchange their identity and view of the group in a `Hello`.
+//! same list, which prevents two separate groups. Afterwards the leader keeps the voters in line with that list.
 //!
-//! A *slot* (`ServerId`) is a name in the list, such as `n0`. At first, a member's Raft id is its slot's number. A name
-//! server that has lost its log has also forgotten its votes, and could vote twice in a term under that id. So it
-//! returns as a new *incarnation*:
+//! A name server that has lost its log returns as a new incarnation:
 //!
 //! 1. `check_slot` finds that the leader has another member in this slot, and `rejoin_reason` is set.
 //! 2. `renew_when_needed` begins an empty log under a new Raft id, and `run` ends.
 //! 3. Once the new incarnation runs, the leader sees its id in a `Hello`. `change_voters` adds it as a learner, waits
 //!    until it has copied the log, and makes it a voter in place of the old id.
 //!
-//! `hello.member(slot)` is a peer's Raft id, so a peer is a new incarnation if that differs from `slot.0`.
+//! A peer is a new incarnation if its Raft id, `hello.member(slot)`, differs from `slot.0`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -40,7 +37,6 @@ pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// A broker's heartbeat starts the next round early, but no sooner than this, because each round checks all broker
 /// sets.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(25);
-/// Timeout for committing one change.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a new name server to copy the log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,14 +63,11 @@ impl ProblemLogger {
 }
 
 impl Consensus {
-    /// Runs this member of the group until `stop`.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let ending = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // This member must discard its log, and rejoin as a new incarnation.
             ending = self.renew_when_needed() => ending,
-            // Its log turns out to belong to another group than its peers'.
             ending = self.wait_until_superseded() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
             // These two track whether this name server's routes may be stale, and never end.
@@ -144,8 +137,7 @@ impl Consensus {
         }
     }
 
-    /// Periodically reconciles the group's membership with the peer list. This is separate from `run_rounds`, because
-    /// masters must be elected even while a new name server copies the log.
+    /// This is separate from `run_rounds`, because masters must be elected even while a new name server copies the log.
     async fn maintain_membership(
         &self,
         raft: &Raft<Types>,
@@ -161,8 +153,7 @@ impl Consensus {
     }
 
     /// In each round the leader commits what follows from the brokers' heartbeats. Followers only record when they
-    /// first saw each set's epoch (master term), which they need if they become leader. Returns the reason if Raft
-    /// stops.
+    /// first saw each set's epoch, which they need if they become leader. Returns the reason if Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -343,8 +334,8 @@ impl Consensus {
             check_peers_support_incarnations(hellos)?;
         }
         let members = metrics.membership_config.membership();
-        // If the log has a catalog (a cluster's shared settings), every member must support catalogs. Pause catalog
-        // changes, so that the first one cannot be created between this check and adding the members.
+        // If the log has a catalog, every member must support catalogs. Pause catalog changes, so that the first one
+        // cannot be created between this check and adding the members.
         let catalog_pause_guard = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
@@ -353,7 +344,7 @@ impl Consensus {
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
-        // Add each new server as a learner. It must have an empty log.
+        // A new server joins as a learner, and must have an empty log.
         for (id, server) in &servers {
             if members.get_node(id) == Some(server) {
                 continue;
@@ -388,7 +379,6 @@ impl Consensus {
         {
             self.wait_for_learner(raft, *id).await?;
         }
-        // Remove the learners that no longer hold a slot, and then switch to the new voters.
         let obsolete_learners: BTreeSet<u64> = members
             .learner_ids()
             .filter(|id| !servers.contains_key(id))
@@ -430,8 +420,7 @@ impl Consensus {
         })
     }
 
-    /// The changes of broker sets that follow from the heartbeats received since this name server's start (time 0).
-    /// With `allows_unclean_election`, a broker that is not in sync may be elected.
+    /// This name server has listened to heartbeats since its start, which is time 0.
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.state_machine

@@ -1,20 +1,23 @@
-//! The Raft group of name servers (`enableControllerInNamesrv`) that elects the master of each broker set, which is a
-//! master and its slaves. Brokers with `enableControllerMode` send heartbeats to all name servers, and the Raft leader
-//! elects a new master when one is lost. The group also replicates the catalogs, the shared settings of clusters.
+//! The Raft group of name servers (`enableControllerInNamesrv`). Brokers with `enableControllerMode` send heartbeats,
+//! also called *reports*, to all name servers, and the leader elects a new master when one is lost. The group also
+//! replicates the catalogs.
 //!
-//! * [`state`]: the replicated state of the broker sets
-//! * `heartbeats`, `commands`, `decide`: what brokers report, the commands that follow, and the choice of a master
-//! * `suspicion`, `health`: replacing a failed or unhealthy master without waiting for its heartbeat timeout
-//! * `log`, `disk`, `disk_space`, `storage`, `payload`: the durable Raft log and its content
-//! * `network`, `answers`: outgoing and incoming requests
-//! * `machine`: the network and the disk that a simulation replaces
-//! * `membership`, `campaign`: bootstrap, membership changes, and Raft elections
-//! * `renewal`, `foreign`: a name server whose log is lost, or belongs to another group
-//! * `routes`: when this name server's routes may be stale
-//! * `catalog`: replication of the catalogs
-//! * `compaction`: snapshots and purges when the log has grown too large
+//! Nothing outside of this folder knows openraft. For elections, read [`state`], `heartbeats`, `commands` and `decide`,
+//! in that order.
 //!
-//! Nothing outside of this folder knows openraft.
+//! Terms about name servers:
+//! - A *slot* (`ServerId`) is a name in the list of peers, such as `n0`. The first member in a slot has the slot's
+//!   number as its Raft id.
+//! - An *incarnation* is a later member in a slot, with a random Raft id. A name server that has lost its log returns
+//!   as one, because it has forgotten its votes, and could vote twice in a term under its old id.
+//! - A *hello* is a name server's description of itself and of its group.
+//!
+//! Terms about brokers:
+//! - A *store* id identifies the data on a server's disk, so that a wiped server is not mistaken for its former self.
+//!   Name servers have one too.
+//! - An *intact* broker still has every message that it has acknowledged. A power cut ends that.
+//! - An *unclean* election may lose acknowledged messages.
+//! - A *lease* is a slave's promise to its master not to take over for a certain time.
 
 mod answers;
 mod campaign;
@@ -116,13 +119,11 @@ impl Ending {
     }
 }
 
-/// Maximum number of concurrent requests from other servers.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// This name server's member of the Raft group.
 pub(crate) struct Consensus {
     id: ServerId,
-    /// The node id in Raft. Differs from `id` if this name server has rejoined after losing its log.
     raft_id: u64,
     identity: ServerIdentity,
     /// Distinguishes this process from others with the same id.
@@ -135,7 +136,6 @@ pub(crate) struct Consensus {
     raft: OnceLock<Raft<Types>>,
     brokers: Mutex<Brokers>,
     heartbeat_received: tokio::sync::Notify,
-    /// Whether a broker outside the in-sync set may be elected (`enableElectUncleanMaster`).
     allows_unclean_election: bool,
     started: Instant,
     permits: Arc<Semaphore>,
@@ -149,14 +149,11 @@ pub(crate) struct Consensus {
     election_timer_start: Mutex<Instant>,
     /// The broker sets that may have another master than this name server knows.
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
-    /// Whether peers have order configurations (the queue lists of ordered topics) that this name server has not
-    /// replicated yet.
+    /// Whether peers have order configurations that this name server has not replicated yet.
     lacks_order_configs: AtomicBool,
     /// Whether a leader has sent entries or a heartbeat since the start.
     has_had_leader: AtomicBool,
-    /// Set when this member must discard its log and rejoin.
     rejoin_reason: watch::Sender<Option<renewal::RejoinReason>>,
-    /// What keeps the group's members from matching the list of peers.
     membership_problem: Mutex<Option<String>>,
     ending: watch::Sender<Option<Ending>>,
 }
@@ -182,7 +179,7 @@ impl Consensus {
             Some(folder) => folder,
             None => Arc::new(open_real_folder(&path)?),
         };
-        // A corrupt log can be replaced from the peers, but a single name server has none.
+        // A damaged log can be replaced from the peers, but a single name server has none.
         let if_corrupt = match peers.ids().count() {
             1 => IfCorrupt::Refuse,
             _ => IfCorrupt::Rejoin,

@@ -1,9 +1,7 @@
-//! The Raft transport between name servers (request `AGREE`), and the *hello* with which a name server describes
-//! itself.
+//! The Raft transport between name servers (request `AGREE`), and the hello.
 //!
-//! A name server has three ids: its `ServerId` (or *slot*) in the configured peer list, its Raft node id (`member`),
-//! and the random id of its store. Each Raft message carries the store id of its intended recipient, so that a name
-//! server of another group, or one that has lost its log, refuses it.
+//! Each Raft message carries the store id of its intended recipient, so that a name server of another group, or one
+//! that has lost its log, refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -32,28 +30,24 @@ use crate::blocking::in_thread;
 
 /// The message types, sent in the header field `step`.
 pub(super) mod step {
-    /// Asks a peer for its identity.
     pub(crate) const HELLO: &str = "hello";
     /// New log entries, or the leader's heartbeat.
     pub(crate) const APPEND: &str = "append";
-    /// A candidate requests a vote.
     pub(crate) const VOTE: &str = "vote";
     /// The whole state, for a follower that is far behind.
     pub(crate) const SNAPSHOT: &str = "snapshot";
-    /// Asks the leader to change a topic's order configuration, the fixed list of queues for ordered messages.
+    /// Asks the leader to change a topic's order configuration.
     pub(crate) const ORDER: &str = "order";
 }
 
 /// Field of [`step::APPEND`]: the index of the last entry that the follower has confirmed to this leader.
 pub(super) const CONFIRMED_FIELD: &str = "confirmedIndex";
 
-/// Time for an answer to [`step::HELLO`].
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A name server's identity, capabilities and view of the group: the answer to `step::HELLO`.
+/// The answer to `step::HELLO`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
-    /// The id of the name server's store.
     pub(super) server: ServerIdentity,
     /// Identifies the running process, to tell apart two processes that claim the same id.
     pub(super) run: u64,
@@ -61,7 +55,7 @@ pub(super) struct Hello {
     pub(super) peers: String,
     /// The members of the group that it knows; `None` while it starts.
     pub(super) members: Option<BTreeMap<u64, ServerIdentity>>,
-    /// Whether its release understands the Raft commands for catalogs (the cluster-wide settings).
+    /// Whether its release understands the Raft commands for catalogs.
     #[serde(default)]
     pub(super) keeps_catalogs: bool,
     /// Its `aclEnable`.
@@ -85,7 +79,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The sender's Raft node id. `slot` is the sender's id in the peer list.
+    /// The sender's Raft id.
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }
@@ -161,16 +155,12 @@ async fn call_at<T: DeserializeOwned>(
 /// Why a name server gave no useful answer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeerCallError {
-    /// The peer is not in the peer list.
     #[error("controllerDLegerPeers has no {0}")]
     Unknown(ServerId),
-    /// There was no answer.
     #[error("{0}")]
     Call(#[from] CallError),
-    /// The peer refused the request.
     #[error("{0}")]
     Refused(String),
-    /// The JSON of a request or an answer is wrong.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
     /// The task that encodes the request failed.
@@ -205,7 +195,6 @@ impl Network {
         }
     }
 
-    /// Asks a peer for its identity.
     pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, PeerCallError> {
         self.call(to, agree_request(to, None, step::HELLO), HELLO_TIMEOUT)
             .await
@@ -246,7 +235,6 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// One of the other name servers.
 #[derive(Debug)]
 pub(super) struct Peer {
     network: Network,

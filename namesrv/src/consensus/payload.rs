@@ -1,5 +1,4 @@
-//! The commands and snapshots in the name servers' Raft log. They cover broker sets (masters and in-sync replicas) and
-//! catalogs (the shared settings of clusters).
+//! The commands and snapshots in the Raft log.
 //!
 //! Compatibility: until the first catalog command, the encoding is that of older releases, which have no catalogs. From
 //! then on, older releases deliberately fail to read the log, so that a downgrade cannot silently drop a catalog.
@@ -18,18 +17,14 @@ use crate::catalog::{CatalogCommand, Catalogs, Overtaken};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum AnyCommand {
-    /// A command about a broker set.
     Set(Command),
     Catalog(CatalogCommand),
 }
 
-/// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub(crate) enum NotApplied {
-    /// A broker-set command did not fit the state to which it was applied.
     #[error(transparent)]
     Set(#[from] Void),
-    /// Another catalog command was applied after this one had been validated.
     #[error(transparent)]
     Catalog(#[from] Overtaken),
 }

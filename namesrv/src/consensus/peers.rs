@@ -7,9 +7,7 @@ use std::fmt;
 /// Maximum number of peers. More would only slow down consensus.
 pub const MAX_PEERS: usize = 9;
 
-/// A name server's Raft node id is normally the number in its `ServerId`, called its *slot*. A name server that has
-/// lost its log has forgotten its votes, so it rejoins under a new Raft id, called an *incarnation*. Such an id has
-/// this bit set, the slot in its lower 32 bits, and random bits in between.
+/// The Raft id of an incarnation has this bit set, the slot in its lower 32 bits, and random bits in between.
 const INCARNATION_FLAG: u64 = 1 << 63;
 const SLOT_MASK: u64 = u32::MAX as u64;
 
@@ -25,7 +23,6 @@ impl ServerId {
         digits.then(|| number.parse().ok().map(Self)).flatten()
     }
 
-    /// The name server that has this id in Raft.
     pub(super) fn from_raft_id(raft_id: u64) -> Self {
         let is_incarnation = raft_id & INCARNATION_FLAG != 0;
         Self(if is_incarnation {
@@ -35,7 +32,7 @@ impl ServerId {
         })
     }
 
-    /// Creates a new Raft node id for this name server. `None` if the slot does not fit in 32 bits.
+    /// `None` if the slot does not fit in 32 bits.
     pub(super) fn new_incarnation(self) -> Option<u64> {
         (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | fastrand::u64(..) & !SLOT_MASK | self.0)
     }

@@ -1,11 +1,5 @@
-//! Lets a name server whose Raft log is lost or outdated rejoin as a new member. Under its old id it could vote twice
-//! in a term.
-//!
-//! Each entry in the configured list of peers is a *slot*, identified by a `ServerId`. The first member in a slot uses
-//! the slot's number as its Raft id. To rejoin, a name server *renews* its log: it starts an empty one under a new
-//! random Raft id, an [incarnation](ServerId::new_incarnation) of the slot. The leader learns the new id from that
-//! server's [`Hello`] (its status message), replicates the log to it, and only then makes it a voter in place of the
-//! old id.
+//! Lets a name server whose Raft log is lost or outdated *renew* it: it starts an empty log as a new
+//! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it.
 //!
 //! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
 //! `has_lost_entries` each of its append requests. Their callers set `rejoin_reason`. That wakes `renew_when_needed`,

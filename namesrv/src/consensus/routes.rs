@@ -1,11 +1,11 @@
 //! Detects when this name server's routes may be stale, or *in doubt*: right after a start, and while it is partitioned
 //! from its Raft group.
 //!
-//! Routes (a `View`) are built from the brokers' registrations at this name server. The Raft state machine separately
-//! records the master and the in-sync brokers of each broker set (a master and its slaves). There are three cases:
+//! Routes are built from the registrations at this name server, whereas Raft records the elected masters separately.
+//! There are three cases:
 //!
 //! - After a start, an elected master has not registered yet (`has_masters_in`). Lookups then wait, for a limited time.
-//! - A name server with an empty Raft log lacks the queue lists of ordered topics that its peers have (`watch_orders`).
+//! - A name server with an empty Raft log lacks the order configurations that its peers have (`watch_orders`).
 //! - A name server without a Raft leader may have missed an election (`watch_sets`).
 //!
 //! In the last two cases, a client that asks for an affected route is disconnected, so that it asks another name
@@ -55,9 +55,8 @@ impl Consensus {
             })
     }
 
-    /// Sets `lacks_order_configs` while peers have *orders* that this name server has not replicated yet. An order is the
-    /// fixed queue list of an ordered topic. Without it, a route would make producers map message keys to different
-    /// queues.
+    /// Sets `lacks_order_configs` while peers have order configurations that this name server has not replicated yet. A
+    /// route without one would make producers map message keys to different queues.
     pub(super) async fn watch_orders(&self) -> Infallible {
         // Poll while the local log is empty, and after that until the peers' configurations have arrived.
         while self.log.read(|content| content.last().is_none())

@@ -1,6 +1,5 @@
-//! The state that the name servers replicate with Raft: the members, master and in-sync set of each broker set (a
-//! master and its slaves). A `Command` changes it, or is rejected with a `Void` error. Every name server applies the
-//! same commands in the same order, so nothing here may depend on time, settings or randomness.
+//! The state that the name servers replicate with Raft: the members, master and in-sync set of each broker set. Every
+//! name server applies the same commands in the same order, so nothing here may depend on time, settings or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -211,7 +210,6 @@ impl BrokerSet {
         self.members.get(&self.master?)
     }
 
-    /// Whether `id` is a member that has not been removed.
     pub(super) fn has_member(&self, id: i64) -> bool {
         self.members
             .get(&id)

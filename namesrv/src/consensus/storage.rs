@@ -1,6 +1,5 @@
-//! Implements openraft's storage traits for the name servers' Raft group. `Storage` adapts the on-disk [`Log`].
-//! `StateMachine` applies committed commands to the replicated state: [`Sets`], the election state of each broker set
-//! (a master and its slaves), and [`Catalogs`], the cluster-wide settings such as topics.
+//! Implements openraft's storage traits: `Storage` over the on-disk [`Log`], and `StateMachine` over the [`Sets`] and
+//! the [`Catalogs`].
 
 use std::fmt::Debug;
 use std::ops::RangeBounds;
@@ -29,7 +28,6 @@ type RaftStorageError = StorageError<u64>;
 /// stores it within 375 ms.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
-/// The Raft log, as openraft reads and writes it.
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     pub(super) log: Arc<Log>,
@@ -149,7 +147,6 @@ impl RaftLogStorage<Types> for Storage {
     }
 }
 
-/// What has been applied so far.
 #[derive(Clone, Debug, Default)]
 struct Applied {
     last: Option<LogId<u64>>,
@@ -157,7 +154,6 @@ struct Applied {
     sets: Sets,
 }
 
-/// Applies committed commands.
 #[derive(Clone, Debug)]
 pub(super) struct StateMachine {
     log: Arc<Log>,
@@ -218,7 +214,6 @@ impl StateMachine {
         outcome
     }
 
-    /// Reads the broker sets as of the last applied entry.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Sets) -> T) -> T {
         read(&self.applied.read().sets)
     }

@@ -1,11 +1,9 @@
-//! The failure detector with which the name servers replace the master of a broker set (a master and its slaves) early,
-//! if the brokers have `quickFailover` on. A master is *suspected* after a short gap in its heartbeats ("reports"), or
-//! when its connection closes, and is then replaced before the normal heartbeat timeout.
+//! The failure detector for brokers with `quickFailover`. A master is *suspected* after a short gap in its heartbeats,
+//! or when its connection closes, and is then replaced before the normal heartbeat timeout.
 //!
 //! A false suspicion cannot lead to two masters that both acknowledge sends. The old master needs the confirmation of
 //! every in-sync slave, including its successor, which stops replicating when it is elected. Each confirmation also
-//! grants a *lease*: the slave's promise not to become master for a certain time. The successor waits for that time to
-//! pass before it takes over.
+//! grants a lease, and the successor waits for it to expire before it takes over.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +19,6 @@ const RECONNECT_MS: i64 = 300;
 /// If no heartbeat of any broker arrives for this long, this name server assumes that it was itself stalled or cut off.
 pub(super) const MAX_HEARTBEAT_GAP_MS: i64 = 700;
 
-/// The failure detector's state for one broker with `quickFailover`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FailoverWatch {
     allowed_silence_ms: i64,

@@ -2,12 +2,12 @@
 //!
 //! * `PUBLIC_CODES`: anybody.
 //! * `MUTATING_CODES`: admin accounts and, for the `BROKER_CODES` among them, also the accounts in `brokerAccessKeys`.
-//! * Requests that read or change a catalog (a cluster's shared settings): admin accounts. These go through
-//!   `check_catalog_access` instead of `check_access`.
+//! * Requests that read or change a catalog: admin accounts. These go through `check_catalog_access` instead of
+//!   `check_access`.
 //! * Any other code: nobody.
 //!
-//! Without `aclEnable`, the name server may be relying on a firewall. A *gateway*, the proxy's port that relays
-//! requests, bypasses that firewall. So its clients get only `PUBLIC_CODES`, unless the brokers admit anybody too.
+//! Without `aclEnable`, the name server may be relying on a firewall. The gateway bypasses that firewall. So its
+//! clients get only `PUBLIC_CODES`, unless the brokers admit anybody too.
 
 use std::sync::Arc;
 
@@ -65,7 +65,6 @@ const MUTATING_CODES: &[i32] = &[
     request::CLEAN_BROKER_DATA,
 ];
 
-/// Requests that brokers send.
 const BROKER_CODES: [i32; 4] = [
     request::REGISTER_BROKER,
     request::UNREGISTER_BROKER,
@@ -76,7 +75,6 @@ const BROKER_CODES: [i32; 4] = [
 const GATEWAY_REFUSAL_REMARK: &str = "this name server has no access control, and its brokers may have, so the request does not pass the \
                                   proxy's port: set aclEnable at the name servers, or use their inner addresses";
 
-/// The settings for [`AccessControl`](minimq_common::acl::AccessControl).
 pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     let grants = config
         .broker_accounts()
@@ -160,9 +158,8 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Whether to refuse a client that connects through a proxy (a gateway), when this name server has no access
-    /// control. Such a client is trusted only if the brokers are unprotected too: there is at least one broker set (a
-    /// master and its slaves), and each has registered as admitting anybody (`open_sets`).
+    /// Without access control, a client of the gateway is trusted only if the brokers are unprotected too: there is at
+    /// least one broker set, and each has registered as admitting anybody (`open_sets`).
     fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;

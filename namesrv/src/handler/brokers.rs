@@ -1,5 +1,4 @@
-//! The name server's handlers for requests about brokers: registration, unregistration, data version, cluster info,
-//! topology and write permission (`RouteInfoManager` of RocketMQ 4.9.8).
+//! Handles the requests about brokers (`RouteInfoManager` of RocketMQ 4.9.8).
 
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
@@ -22,8 +21,6 @@ use crate::catalog;
 use crate::registry::{Registration, Unregistration};
 
 impl State {
-    /// Validates and stores a broker's registration. The brokers with one name form a broker set, whose master has
-    /// id 0. `lock_mode` says whether this thread may block on the registry's lock.
     pub(super) fn register(
         &self,
         request: &Command,
@@ -66,7 +63,6 @@ impl State {
             filter_servers: body.filter_server_list.as_deref(),
             connection: connection.id(),
         };
-        // A catalog holds the cluster-wide settings, such as topics and groups. Not every cluster has one.
         let clusters_with_catalog = self.clusters_with_catalog();
         let has_catalog = clusters_with_catalog.contains(header.cluster_name);
         let mut registry = self.registry(lock_mode)?;
@@ -91,7 +87,6 @@ impl State {
         if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
             registry.restore_displaced_slave(header.broker_name, header.broker_addr);
         }
-        // The fingerprint lets clients tell apart brokers that have had the same name and address.
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
         // A master also declares whether its set admits any client, the address of its load balancer, and the address
@@ -137,13 +132,11 @@ impl State {
                 answer = answer.with_ext(REPLACED_MASTER, &replaced);
             }
         }
-        // The body carries the queue lists of ordered topics.
         if self.config.get().return_order_topic_config_to_broker
             && let Some(orders) = self.orders()
         {
             answer.body = orders.to_wire().into();
         }
-        // Tell the broker which clusters have a catalog.
         Ok(catalog::with_catalog_clusters(
             answer,
             clusters_with_catalog,
@@ -203,7 +196,6 @@ impl State {
         } else {
             Flavour::Fastjson
         };
-        // Absent sets are broker sets that have recently lost their last registered broker.
         let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
             self.view.cluster_info_with_absent_sets()
         } else {
@@ -212,8 +204,7 @@ impl State {
         self.add_fingerprints(request, success(request).with_body(info.to_json(flavour)))
     }
 
-    /// The registered broker sets with their members and filter servers. The result is marked as in doubt if this name
-    /// server has just started, or may have missed an election.
+    /// The result is marked as in doubt if this name server has just started, or may have missed an election.
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info().broker_addr_table;
         let mut topology = Topology::default();

@@ -19,7 +19,7 @@ impl State {
         request: &Command,
         connection: &Connection,
     ) -> HandlerResult {
-        // `node_problems` is set only if this name server is part of a *node*: the all-in-one process `minimq node`.
+        // `node_problems` is set only inside `minimq node`.
         if self.node_problems.is_some() {
             return Err(Refusal::error(
                 "a node refuses updateNamesrvConfig, because it derives its name server's keys at each start. For other values, run \
@@ -69,8 +69,7 @@ impl State {
         Ok(success(request))
     }
 
-    /// Answers with the configuration as the body. For admin tools, the header fields (`ext`) also report this server's
-    /// health problems and its deployment: the all-in-one process in which it runs, if any.
+    /// For admin tools, the header fields also report this server's health problems, and its deployment if it has one.
     pub(super) fn show_config(&self, request: &Command) -> Command {
         let mut answer = success(request).with_body(self.config.export());
         for (name, value) in self.own_problems().to_fields() {

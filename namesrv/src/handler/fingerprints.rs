@@ -1,6 +1,6 @@
-//! Stores the [fingerprint](minimq_protocol::internal::fingerprint) (an identifier) that each broker sends when it
-//! registers, and hands the fingerprints to clients. A client can then notice that it has reached a different broker
-//! with the same name and advertised address, as can happen with containers.
+//! Stores the [fingerprint](minimq_protocol::internal::fingerprint) that each broker sends when it registers, and hands
+//! the fingerprints to clients. A client can then notice that it has reached a different broker with the same name and
+//! advertised address, as can happen with containers.
 
 use minimq_protocol::Command;
 use minimq_protocol::internal::fingerprint::{
@@ -11,8 +11,7 @@ use super::State;
 use crate::registry::Registry;
 
 impl State {
-    /// Stores the fingerprint from the accepted registration of the broker at `addr`. A new address also prunes the
-    /// entries of brokers that are no longer registered.
+    /// A new address also prunes the entries of brokers that are no longer registered.
     pub(super) fn record_fingerprint(&self, addr: &str, request: &Command, registry: &Registry) {
         let mut by_address = self.fingerprints.write();
         let Some(fingerprint) = request.ext.get(FINGERPRINT_FIELD) else {
@@ -24,14 +23,11 @@ impl State {
         }
     }
 
-    /// Adds the brokers' fingerprints to the answer to a route query or a cluster info query, if the request asks for
-    /// them.
     pub(super) fn add_fingerprints(&self, request: &Command, answer: Command) -> Command {
         if !request.ext.contains(FINGERPRINTS_FIELD) {
             return answer;
         }
         let topic = request.ext.get("topic");
-        // The broker sets (each a master and its slaves) that host the topic, or all sets if there is no route.
         let broker_sets = match topic.and_then(|topic| self.view.route(topic)) {
             Some(route) => {
                 Vec::from_iter(route.queues().iter().map(|queue| queue.broker.members()))

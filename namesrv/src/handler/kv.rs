@@ -1,8 +1,6 @@
-//! Handles the requests that put, get, delete and list the name server's key-value configuration (`KVConfigManager` of
-//! RocketMQ 4.9.8).
+//! Handles the requests about the KV configuration (`KVConfigManager` of RocketMQ 4.9.8).
 //!
-//! The namespace `ORDER_TOPIC_CONFIG` maps each ordered topic to its "order": the fixed list of brokers and queue
-//! counts, such as `broker-a:4;broker-b:4`. It has its own accessors, because its values may be replicated with Raft.
+//! The namespace `ORDER_TOPIC_CONFIG` has its own accessors, because its values may be in a catalog.
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -92,7 +90,7 @@ impl State {
         Ok(success(request).with_body(list.to_wire()))
     }
 
-    /// Returns the keys that have a given value. Despite its name, the header field `key` holds that value.
+    /// Despite its name, the header field `key` holds the value.
     pub(super) fn get_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: GetKVConfigRequest<'_> = request.header()?;
         let keys = self
@@ -102,7 +100,7 @@ impl State {
         Ok(value_answer(request, &keys))
     }
 
-    /// Deletes the keys that have a given value. Despite its name, the header field `key` holds that value.
+    /// Despite its name, the header field `key` holds the value.
     pub(super) fn delete_kv_by_value(&self, request: &Command) -> HandlerResult {
         let header: DeleteKVConfigRequest<'_> = request.header()?;
         self.kv

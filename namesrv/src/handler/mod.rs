@@ -1,15 +1,8 @@
-//! Handles requests (`DefaultRequestProcessor` of RocketMQ 4.9.8). [`Handler`] receives them from a connection and
-//! calls the function for the request code, which is in `brokers`, `topics`, `kv` or `configuration`.
-//!
-//! The *registry* holds the registrations of the broker sets (each a master and its slaves) behind a lock. The *view*
-//! is its read-only side, from which route requests are answered at once.
+//! Handles requests (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 //!
 //! A request is *postponed* if it may take long (a large registration, a list of many topics, a file write) or would
 //! wait for the registry's lock. All later requests from the same socket read are postponed too, to keep their order.
 //! At the end of that read they run on a blocking thread.
-//!
-//! Name servers may form a Raft group, which elects masters and stores each cluster's *catalog* (its topics, groups and
-//! other settings). Those requests go to `Consensus`.
 
 mod access;
 mod brokers;
@@ -63,7 +56,6 @@ pub(crate) const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for
 /// Called when a request has changed the configuration.
 pub type OnUpdate = Box<dyn Fn(&Update, &NamesrvConfig) + Send + Sync>;
 
-/// The state of a name server.
 pub(crate) struct State {
     pub(crate) view: Arc<View>,
     pub(crate) registry: Mutex<Registry>,
@@ -72,23 +64,21 @@ pub(crate) struct State {
     pub(crate) master_addresses: RwLock<BTreeMap<String, String>>,
     /// The `remotingAccessAddr` of each set that has one.
     pub(crate) access_addresses: RwLock<BTreeMap<String, String>>,
-    /// The fingerprint that each broker has registered, by broker address. Clients use this identifier to verify that
-    /// an address leads to the right broker.
+    /// The fingerprint that each broker has registered, by broker address.
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
     /// The broker sets whose masters admit any client.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
-    /// Serializes changes to the configurations of ordered topics.
+    /// Serializes changes to order configurations.
     pub(crate) order_lock: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
     pub(crate) config: Arc<Config<NamesrvConfig>>,
     pub(crate) access: Option<Arc<AccessControl>>,
     /// Whether `access` includes the users of a broker in the same program.
     pub(crate) has_broker_users: bool,
-    /// If this name server runs inside `minimq node` (several servers in one process): the problems that keep that
-    /// process from being ready.
+    /// Inside `minimq node`: the problems that keep the node from being ready.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
     pub(crate) deployment: Option<Deployment>,
-    /// This name server's Raft member; `None` without `enableControllerInNamesrv`.
+    /// `None` without `enableControllerInNamesrv`.
     pub(crate) consensus: Option<Arc<Consensus>>,
     /// Connections on which brokers registered.
     pub(crate) broker_connections: DashMap<u64, Connection>,
@@ -137,7 +127,6 @@ impl Refusal {
     }
 }
 
-/// An answer with code 0 and nothing else.
 fn success(request: &Command) -> Command {
     Command::response_to(request, response::SUCCESS)
 }
@@ -207,7 +196,6 @@ impl State {
         })
     }
 
-    /// Whether the request must run on another thread.
     fn is_slow(&self, request: &Command) -> bool {
         match request.code {
             request::PUT_KV_CONFIG
@@ -289,7 +277,6 @@ impl State {
             request::REGISTER_BROKER => self.register(request, connection, lock_mode),
             request::UNREGISTER_BROKER => self.unregister(request, connection, lock_mode),
             request::QUERY_DATA_VERSION => self.query_data_version(request, lock_mode),
-            // The cluster listing also tells clients which broker sets are inactive, and which clusters have a catalog.
             request::GET_BROKER_CLUSTER_INFO => Ok(catalog::with_catalog_clusters(
                 self.catalogs()
                     .announce_inactive_sets(self.cluster_info(request)),
@@ -345,7 +332,6 @@ impl State {
     }
 }
 
-/// Passes requests of connections to the name server.
 pub(crate) struct Handler(pub(crate) Arc<State>);
 
 /// The postponed requests of one read.
@@ -362,7 +348,7 @@ impl Service for Handler {
 
     fn request(&self, session: &mut Session, request: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
-        // Requests about elections, and about catalogs (the replicated settings of clusters), run in their own tasks.
+        // Requests about elections and catalogs run in their own tasks.
         if let Some(consensus) = &state.consensus
             && Consensus::handles(request.code)
         {
@@ -390,7 +376,6 @@ impl Service for Handler {
             let reason = CloseReason::Requested("this name server is cut off from the others");
             return answers.connection().close(reason);
         }
-        // Once a request is postponed, all later ones of this read are too, to keep their order.
         if !session.0.is_empty() || state.is_slow(&request) || state.must_wait_for_warm_up(&request)
         {
             session.0.push(request);
@@ -494,12 +479,11 @@ fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> V
     requests.iter().map(answer).collect()
 }
 
-/// Logs changes of the registry, such as brokers that have joined or expired.
 pub(crate) fn log_changes(changes: &[Change]) {
     log_changes_with(changes, false);
 }
 
-/// Like `log_changes`. With `planned_stop`, a `BrokerDown` is expected, and is not logged as a warning.
+/// With `planned_stop`, a `BrokerDown` is expected, and is not logged as a warning.
 fn log_changes_with(changes: &[Change], planned_stop: bool) {
     for change in changes {
         match change {

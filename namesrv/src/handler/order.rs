@@ -1,6 +1,5 @@
-//! Reads and writes order configurations: the fixed queue lists of ordered topics, such as `broker-a:4;broker-b:4`. If
-//! the topic is in a catalog (a cluster's replicated settings), its configuration is stored there. Otherwise it is in
-//! this name server's local KV file.
+//! Reads and writes order configurations. If the topic is in a catalog, its configuration is stored there. Otherwise it
+//! is in this name server's local KV file.
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::internal::catalog::map;

@@ -1,5 +1,4 @@
-//! The name server's handlers for route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ
-//! 4.9.8). A "set" is a broker set: a master, which routes list under broker id 0, and its slaves.
+//! Handles route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 
 use bytes::Bytes;
 use minimq_protocol::Command;
@@ -37,7 +36,7 @@ impl State {
             false => None,
         };
         // On request, the route of an ordered topic also has its queues at broker sets that are down, taken from the
-        // cluster's catalog of settings.
+        // catalog.
         let mut absent_queues = Vec::new();
         if request.ext.contains(WITH_ABSENT_SETS) {
             absent_queues = self.catalogs().ordered_queues(header.topic);

@@ -1,5 +1,5 @@
-//! Remembers the broker sets (a master and its slaves) whose last broker has left the name server. Routes drop them at
-//! once, but admin tools ask for them: a cluster-wide command would otherwise skip a stopped set and report success.
+//! Remembers the absent sets. Routes drop them at once, but admin tools ask for them: a cluster-wide command would
+//! otherwise skip a stopped set and report success.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

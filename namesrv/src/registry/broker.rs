@@ -1,6 +1,5 @@
-//! [`Broker`]: the name server's record of one broker name, with the addresses and filter servers of its master and
-//! slaves. Topic routes hold a reference to the `Broker` instead of a copy of its addresses, so a change of addresses
-//! rewrites no route. It only increments the broker's *generation*, which invalidates the cached route answers.
+//! Routes hold a reference to the [`Broker`] instead of a copy of its addresses, so a change of addresses rewrites no
+//! route. It only increments the broker's *generation*, which invalidates the cached route answers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,4 @@
-//! [`Change`]: what a registration, timeout or admin request has changed in the name server's registry of brokers and
-//! topics. Used for logging and in tests.
-//!
-//! A *broker name* is shared by a master and its slaves. Each of them has its own *address* and broker id.
+//! What an event has changed in the registry, for the log and for tests.
 
 use std::fmt;
 use std::sync::Arc;

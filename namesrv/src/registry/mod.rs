@@ -1,12 +1,10 @@
 //! The name server's registry of brokers and topics (`RouteInfoManager` of RocketMQ 4.9.8). It is a pure state machine
 //! without I/O: it takes an event and the current time, and returns the resulting changes.
 //!
-//! * [`Registry`] applies one event at a time; the modules `register`, `removal` and `permission` have the events.
-//! * [`View`] is the current state, readable without the registry's lock. Its `Directory` lists the brokers and
-//!   clusters.
-//! * [`Route`] has the queues of a topic, and the answer to route requests.
-//! * [`Broker`] stands for one broker name (a master and its slaves), with its addresses and filter servers. All its
-//!   routes share it.
+//! [`Registry`] applies one event at a time, and [`View`] is the current state, readable without the registry's lock.
+//!
+//! As in RocketMQ, a [`Broker`] here is a whole broker set, and a *broker name* is the set's name. Its *members* each
+//! have an address and a broker id.
 //!
 //! Invariants: every address of a broker is alive; every broker has an address, every cluster a broker, every topic a
 //! queue; topics only refer to registered brokers; only masters add topics.
@@ -83,7 +81,6 @@ pub struct Registry {
     rules: Rules,
 }
 
-/// A registered address.
 #[derive(Debug, Clone)]
 struct LiveAddress {
     last_update_ms: i64,

@@ -1,9 +1,6 @@
 //! Property test of the name server's registry of brokers and routes against a simple model. The model keeps plain
 //! tables, changes them as `RouteInfoManager` of RocketMQ 4.9.8 does, and computes every answer anew. After each random
 //! event both must answer the same, and the registry's invariants must hold.
-//!
-//! A broker name stands for a master (id 0) and its slaves, each with its own address. A *data version* identifies the
-//! state of a broker's topic table.
 
 use std::collections::{BTreeMap, BTreeSet};
 

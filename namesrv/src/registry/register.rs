@@ -1,8 +1,5 @@
-//! Adds a broker's registration to the name server's registry (`RouteInfoManager` of RocketMQ 4.9.8). A registration is
-//! validated first, and then applied as a whole.
-//!
-//! As in RocketMQ, a `Broker` is a broker name, whose `Members` are a master and its slaves, each with a broker id and
-//! an address. `view` is what route lookups read, and `live` holds the last registration of each address.
+//! Adds a broker's registration to the registry (`RouteInfoManager` of RocketMQ 4.9.8). A registration is validated
+//! first, and then applied as a whole.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -141,9 +138,8 @@ impl Registry {
         self.register_in_cluster(registration, false, now_ms)
     }
 
-    /// Like `register`. `has_catalog` says that the cluster keeps its settings centrally, in a catalog. Its brokers
-    /// then delete topics without any tool notifying the name servers, so a changed registration also removes the
-    /// topics that it omits.
+    /// Like `register`. The brokers of a cluster that `has_catalog` delete topics without any tool notifying the name
+    /// servers, so a changed registration also removes the topics that it omits.
     pub(crate) fn register_in_cluster(
         &mut self,
         registration: &Registration<'_>,
@@ -325,7 +321,6 @@ impl Registry {
         Ok(())
     }
 
-    /// Adds the broker to its cluster.
     fn add_to_cluster(&self, cluster: &str, broker: &Arc<Broker>) {
         let directory = self.view.directory();
         let listed = directory
@@ -439,8 +434,7 @@ impl Registry {
     }
 
     fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> StoreOutcome {
-        // `wiped` lists the topics whose write permission an administrator has removed. The newly registered permission
-        // overrides that.
+        // The newly registered permission overrides an administrator's removal of the write permission.
         if let Some(wiped) = self.write_wiped_topics.get_mut(&**queue.broker.name()) {
             wiped.remove(topic);
         }

@@ -1,6 +1,4 @@
-//! Removes brokers and topics from the name server's registry. Here a `Broker` is a broker set: a master and its
-//! slaves, which share one broker name and have one address each. A set is removed with its last address. The returned
-//! `Change`s describe what happened.
+//! Removes brokers and topics from the registry. A set is removed with its last address.
 
 use std::sync::Arc;
 
@@ -61,7 +59,6 @@ impl Registry {
             });
             changes.extend(self.remove_address(&addr));
         }
-        // Free the shared routes that no topic uses any more.
         self.routes.sweep();
         changes
     }
@@ -134,10 +131,7 @@ impl Registry {
     /// readers never see a route to an unknown broker.
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
-        // Forget that an operator has revoked (wiped) the set's write permission.
         self.write_wiped_topics.remove(&**name);
-        // In every route that has queues of this set (first closure), keep only the other sets' queues (second
-        // closure).
         let topics = self.change_queues(
             |_, route| route.queue_of(name).is_some(),
             |_, queue| (queue.broker.name() != name).then(|| queue.clone()),

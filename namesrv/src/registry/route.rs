@@ -1,7 +1,5 @@
-//! [`Route`]: the name server's record of a topic's queue counts at each broker, with the cached answer to a route
-//! request. Topics with equal queues at the same brokers share one route and therefore one answer ([`Routes`]). A
-//! `Broker` stands for a master and its slaves, its *members*; its *generation* is a counter that grows when they
-//! change.
+//! A topic's queue counts at each broker, with the cached answer to a route request. Topics with equal queues at the
+//! same brokers share one route and therefore one answer ([`Routes`]).
 
 use std::borrow::Borrow;
 use std::collections::HashSet;
@@ -78,7 +76,6 @@ impl Hash for TopicQueue {
     }
 }
 
-/// A buffer for building the entries of a `Route`.
 pub(super) type Queues = SmallVec<[TopicQueue; 4]>;
 
 /// The queues of a topic: at least one entry, one for each broker, sorted by broker name.

@@ -120,7 +120,6 @@ fn at(id: i64, addr: &str) -> (i64, String) {
     (id, addr.to_owned())
 }
 
-/// A slave that becomes master is listed under one id only, and the former master learns of it.
 #[test]
 fn a_promoted_slave_is_listed_under_one_id() {
     let mut registry = Registry::default();
@@ -141,7 +140,6 @@ fn a_promoted_slave_is_listed_under_one_id() {
     assert_eq!(addrs(&registry, "bx"), [at(0, ":1002"), at(1, ":1001")]);
 }
 
-/// Topics are stored again if the timestamp or the counter of the version has changed.
 #[test]
 fn topics_are_stored_again_when_either_part_of_the_version_differs() {
     let mut registry = Registry::default();
@@ -158,7 +156,6 @@ fn topics_are_stored_again_when_either_part_of_the_version_differs() {
     assert_eq!(queues(&registry, "TX"), [row("b", 2, 2, 6)]);
 }
 
-/// Changed queue counts replace the old ones. A topic that is no longer registered remains.
 #[test]
 fn changed_queues_replace_the_old_ones_and_missing_topics_remain() {
     let mut registry = Registry::default();
@@ -171,7 +168,6 @@ fn changed_queues_replace_the_old_ones_and_missing_topics_remain() {
     assert_eq!(queues(&registry, "TX"), [row("b", 2, 1, 6)]);
 }
 
-/// With `deleteTopicWithBrokerRegistration`, the queues of this broker are removed.
 #[test]
 fn missing_topics_are_removed_if_deletions_are_mirrored() {
     let mut registry = Registry::new(Rules {
@@ -188,7 +184,6 @@ fn missing_topics_are_removed_if_deletions_are_mirrored() {
     assert_eq!(route(&registry, "TY"), None);
 }
 
-/// Removed permissions survive heartbeats, but not a changed registration.
 #[test]
 fn a_removed_permission_stays_removed_until_a_changed_registration() {
     let mut registry = Registry::default();
@@ -231,7 +226,6 @@ fn adding_the_write_permission_restores_what_the_broker_has_registered() {
     }
 }
 
-/// A slave that registers before its master gets no master address. Topics of slaves are ignored.
 #[test]
 fn a_slave_that_registers_first_adds_no_topics_and_gets_no_master_address() {
     let mut registry = Registry::default();
@@ -245,7 +239,6 @@ fn a_slave_that_registers_first_adds_no_topics_and_gets_no_master_address() {
     assert_eq!(route(&registry, "T").unwrap().broker_datas.len(), 1);
 }
 
-/// If two masters have the same name, the route contains the last one.
 #[test]
 fn of_two_masters_with_one_name_the_route_has_the_last() {
     let mut registry = Registry::default();
@@ -286,7 +279,6 @@ fn topics_remain_while_a_slave_is_registered() {
     assert_eq!(registry.routes.len(), 0);
 }
 
-/// If an old connection ends after the broker has registered on a new one, nothing changes.
 #[test]
 fn the_end_of_an_old_connection_changes_nothing() {
     let mut registry = Registry::default();
@@ -298,7 +290,6 @@ fn the_end_of_an_old_connection_changes_nothing() {
     assert!(!registry.connection_closed(2).is_empty());
 }
 
-/// When a connection ends, all its brokers are removed.
 #[test]
 fn the_end_of_a_connection_removes_all_its_brokers() {
     let mut registry = Registry::default();
@@ -310,7 +301,6 @@ fn the_end_of_a_connection_removes_all_its_brokers() {
     assert!(registry.view().directory().brokers.is_empty());
 }
 
-/// A late unregistration of the old process does not remove the restarted broker.
 #[test]
 fn a_late_unregistration_is_ignored() {
     let mut registry = Registry::default();
@@ -391,7 +381,6 @@ fn filter_servers_follow_the_registrations_and_rewrite_no_topic() {
     assert!(Arc::ptr_eq(&topic, &same), "the topic was rewritten");
 }
 
-/// Topics with equal queues at the same brokers share a route. Unused routes are removed.
 #[test]
 fn topics_with_equal_queues_share_a_route() {
     let mut registry = Registry::default();
@@ -418,7 +407,6 @@ fn topics_with_equal_queues_share_a_route() {
     assert_eq!(registry.routes.len(), 1);
 }
 
-/// A topic that changes all the time does not leave an unlimited number of routes behind.
 #[test]
 fn unused_routes_are_removed_when_they_accumulate() {
     let mut registry = Registry::default();
@@ -433,7 +421,6 @@ fn unused_routes_are_removed_when_they_accumulate() {
     }
 }
 
-/// With a cluster, only its brokers lose the topic; without one, all do. An unknown topic or cluster changes nothing.
 #[test]
 fn a_topic_is_deleted_in_a_cluster_or_everywhere() {
     let mut registry = Registry::default();
@@ -457,7 +444,6 @@ fn a_topic_is_deleted_in_a_cluster_or_everywhere() {
     assert_eq!(queues(&registry, "T"), [row("b", 4, 4, 6)]);
 }
 
-/// A registration that exceeds a limit is refused with an error that names the limit, and changes nothing.
 #[test]
 fn a_registration_that_exceeds_a_limit_changes_nothing() {
     let mut registry = Registry::new(Rules {

@@ -1,6 +1,4 @@
-//! [`View`]: the read side of the name server's registry of brokers and topics. Reading takes no lock of the registry,
-//! so requests never wait for a registration. A `Broker` here is a whole broker set: a master and its slaves, which
-//! share a name.
+//! The read side of the registry. Reading takes no lock of the registry, so requests never wait for a registration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,9 +12,8 @@ use super::absent::AbsentSets;
 use super::broker::Broker;
 use super::route::{Route, TopicQueue};
 
-/// Unit bit of `topicSysFlag`.
+/// Bits of `topicSysFlag`.
 const UNIT: i32 = 1;
-/// "Has a unit subscription" bit of `topicSysFlag`.
 const HAS_UNIT_SUB: i32 = 2;
 
 /// Topics, brokers and clusters. Only the [`Registry`](super::Registry) changes them.
@@ -24,7 +21,6 @@ const HAS_UNIT_SUB: i32 = 2;
 pub struct View {
     pub(super) topics: DashMap<Box<str>, Arc<Route>>,
     pub(super) directory: ArcSwap<Directory>,
-    /// The sets that have recently lost their last registered broker.
     pub(super) absent: AbsentSets,
 }
 
@@ -65,7 +61,6 @@ impl View {
         self.directory.load_full()
     }
 
-    /// Whether a master of this set has registered.
     pub(crate) fn has_master(&self, set: &str) -> bool {
         let directory = self.directory();
         let broker = directory.brokers.get(set);
@@ -92,7 +87,6 @@ impl View {
         }
     }
 
-    /// Like `cluster_info`, but the clusters also list the broker names that have recently lost their last address.
     pub(crate) fn cluster_info_with_absent_sets(&self) -> ClusterInfo {
         let mut info = self.cluster_info();
         self.absent.add_to_cluster_info(&mut info);
