@@ -1,6 +1,4 @@
-//! The entry point of `mqproxy`: parses options, loads the configuration, and runs the proxy until a signal. In local
-//! mode (`-pm local`) it starts a broker with an embedded proxy instead. In the help texts, "classic clients" are those
-//! of RocketMQ's TCP remoting protocol, and "keys" are configuration keys.
+//! The program `mqproxy`. In local mode (`-pm local`) it starts a broker with an embedded proxy instead.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -109,7 +107,6 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
         sources.set_key("remotingAccessAddr", address.as_str());
     }
     let config = ProxyConfig::load(&sources)?;
-    // With a print option, only print the configuration.
     if options.prints(&config) {
         return Ok(());
     }

@@ -1,9 +1,4 @@
-//! The configuration keys of the proxy, with RocketMQ's names where it has them. The proxy serves RocketMQ's gRPC
-//! SDKs. *Classic* clients speak RocketMQ's older remoting protocol instead; the proxy's *gateway* accepts them on the
-//! same port and relays them to one broker set (a master and its slaves).
-//!
-//! A key is declared as `field: type = default, "name in the file", options`. `with` includes groups of keys that are
-//! declared elsewhere.
+//! The configuration keys of the proxy, with RocketMQ's names where it has them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -121,8 +116,7 @@ impl ProxyConfig {
             .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
     }
 
-    /// The gateway's address for classic clients (`remotingAccessAddr`). If the value is only a host, as in RocketMQ's
-    /// configuration files, `default_port` is appended.
+    /// If `remotingAccessAddr` is only a host, as in RocketMQ's configuration files, `default_port` is appended.
     pub(crate) fn advertised_address(&self, default_port: u16) -> Option<String> {
         let address = self.access_address.as_deref()?.trim();
         Some(if address.contains(':') {
@@ -136,7 +130,6 @@ impl ProxyConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// The TLS settings for the proxy's outgoing connections.
     pub(crate) fn client_tls(&self) -> ClientTls {
         ClientTls::of_server(tls::values(self))
     }

@@ -58,7 +58,7 @@ impl JsonFile {
         Ok(file)
     }
 
-    /// Adds a field. Nested fields are flattened to dotted names, so that they are validated too.
+    /// Nested fields are flattened to dotted names, so that they are validated too.
     fn add_flattened(&mut self, name: &str, value: &Value, origin: &Origin) -> Result<(), String> {
         match value {
             Value::Null => Ok(()),

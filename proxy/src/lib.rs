@@ -4,6 +4,17 @@
 //! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
 //! message is. It needs no credentials, because brokers verify each client's own signature.
 //!
+//! Terms of this crate:
+//! - A *call* is one gRPC call or HTTP request of a client.
+//! - An SDK sends its *settings*, which say what it publishes or subscribes to, on its long-lived `Telemetry` stream.
+//!   The proxy answers there, and passes transaction checks on.
+//! - A *session* is the proxy's state of one client, with that client's own connections to the brokers.
+//! - A *slot* represents a client on one connection, and keeps its session alive. At first it lasts only as long as the
+//!   client's calls. Once a broker has allowed a request that needs a permission, the client is *admitted*: its slot
+//!   stays until it is idle, the connection ends, or one of its rights is revoked.
+//! - A *suspect* broker has failed recently, and is avoided where there is a choice.
+//! - A *charge* counts bytes against a memory limit until it is dropped.
+//!
 //! Each layer imports only the layers listed above it. `tests/proxy/layers.rs` in the repository checks this.
 //!
 //! | layer | what |

@@ -1,8 +1,4 @@
 //! The proxy's fixed timeouts and intervals. No configuration key sets them.
-//!
-//! The proxy serves gRPC *calls* from RocketMQ's 5.x SDKs. A *receive* is the call that fetches messages,
-//! and *settings* are the configuration that an SDK client and the proxy exchange when the client starts. The
-//! proxy's *gateway* relays clients of remoting, RocketMQ's TCP protocol.
 
 use std::time::Duration;
 

@@ -1,12 +1,8 @@
-//! `Call`: the context of one gRPC call to the proxy. It has the client's identity and deadline, sends requests to
-//! brokers on the client's behalf, and looks up topic routes.
+//! The context of one call: the client's identity and deadline. It sends requests to brokers on the client's behalf,
+//! and looks up routes.
 //!
 //! The proxy passes a client's credentials on with each request, and learns from the brokers' answers whether they are
-//! valid. That decides how long it keeps the client's *slot*, its registration on one connection. At first the slot
-//! lives only while the client has calls in progress. Once a broker has accepted a request that needs a permission, the
-//! client is *admitted*: its slot is kept between calls, and is revoked if the client's account loses a right.
-//!
-//! A *suspect* broker has failed recently, and is avoided where there is a choice.
+//! valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +27,6 @@ use crate::wire::status::{Refusal, Result, check_answer, code};
 
 const MAX_CLIENT_ID_BYTES: usize = 255;
 
-/// One call of a client.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) context: Arc<Context>,
@@ -99,7 +94,6 @@ impl Call {
         }
     }
 
-    /// The same caller with another deadline.
     pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
             deadline: Instant::now() + timeout,
@@ -140,8 +134,7 @@ impl Call {
         } else {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
         }
-        // Tell the broker if the client has no `Telemetry` stream, the only way in which the proxy can pass the
-        // broker's requests on to it.
+        // Tell the broker if the client has no `Telemetry` stream, without which the broker's requests cannot reach it.
         if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {
             request.ext.push(SDK_WITHOUT_STREAM, "true");
         }
@@ -235,7 +228,7 @@ impl Call {
         request: Command,
     ) -> Result<Command> {
         let mut route = self.route(topic).await?;
-        // If the cached route lacks this broker, the broker may have been added since. Fetch the current route.
+        // If the cached route lacks this broker, the broker may have been added since.
         if route.broker(broker).is_none() {
             route = Box::pin(self.fetch_route(topic, Duration::ZERO)).await?;
         }

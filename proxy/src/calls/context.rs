@@ -1,5 +1,4 @@
-//! The proxy-wide state that all gRPC call handlers share: configuration, memory accounting, topic routes and client
-//! sessions.
+//! The proxy-wide state that all handlers share.
 
 use std::sync::Arc;
 
@@ -21,11 +20,9 @@ pub(crate) struct Context {
     pub(crate) timings: Timings,
     pub(crate) memory: MemoryBudget,
     pub(crate) routes: Arc<Routes>,
-    /// Creates the clients with which the proxy reaches brokers.
     pub(super) connector: Arc<Connector>,
     pub(crate) body_limit: BodyLimit,
     pub(crate) sessions: Arc<Sessions>,
-    /// Why clients were recently refused at their startup, kept so that the Java SDK can report the real reason.
     pub(super) refused_starts: RefusedStarts,
     /// Limits the `ReceiveMessage` calls that wait for messages (`grpcMaxWaitingReceives`).
     pub(crate) receive_permits: Arc<Semaphore>,

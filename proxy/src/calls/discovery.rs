@@ -1,5 +1,5 @@
-//! The proxy's handlers of the gRPC calls `QueryRoute` and `QueryAssignment`. Every queue in a response has the
-//! endpoints that the client itself has sent, so the proxy works behind port mappings without configuration.
+//! Handles `QueryRoute` and `QueryAssignment`. Every queue in a response has the endpoints that the client itself has
+//! sent, so the proxy works behind port mappings without configuration.
 
 use crate::calls::call::Call;
 use crate::calls::membership::filter_of;
@@ -66,8 +66,7 @@ fn build_message_queue(
     }
 }
 
-/// Refreshes the cached route. An SDK caches the response for up to 30 s and rejects calls based on it, so it must not
-/// be stale already.
+/// An SDK caches the response for up to 30 s and rejects calls based on it, so the route must not be stale already.
 async fn refresh_route(call: &Call, topic: &str) {
     if let Some(cached) = call.context.routes.cached(topic) {
         // This fetches the route into the cache. Whether it has changed does not matter here.
@@ -81,8 +80,7 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     refresh_route(call, topic).await;
     // A broker checks the client's rights, and reports which message types the topic accepts.
     let (route, description) = call.refresh_description(topic).await?;
-    // The Java SDK hides the reason when its initial settings are refused on the `Telemetry` stream, but it does report
-    // errors of this call. So repeat a recent such refusal here.
+    // The Java SDK shows errors of this call, but hides why its settings were refused.
     call.context
         .refused_starts
         .repeat_refusal(&call.session.member.identity, &request.topic)?;
@@ -116,7 +114,7 @@ pub(crate) async fn assignment(
     let group = &*call.group(&request.group)?;
     check_echoed_fields(&request.topic, &request.endpoints)?;
     refresh_route(call, topic).await;
-    // A broker checks the client's rights on the topic and the group. The filter given matches all messages.
+    // A broker checks the client's rights on the topic and the group.
     let (route, _) = call
         .describe(topic, Some((group, filter_of(&None))))
         .await?;

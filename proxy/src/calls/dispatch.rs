@@ -1,5 +1,5 @@
-//! Reads the request message of a gRPC call to the proxy, within limits of size and time, and passes it to the handler
-//! of its method.
+//! Reads the request message of a gRPC call, within limits of size and time, and passes it to the handler of its
+//! method.
 
 use std::sync::Arc;
 
@@ -74,7 +74,6 @@ pub(crate) async fn handle_call(
             read_timeout.as_secs_f64()
         ))
     };
-    // The request counts against the proxy's memory limit until the reservation is dropped.
     let (bytes, mut memory_reservation) = read.await.map_err(too_slow)??;
     let call = call?;
     // The handlers' futures are boxed, or this function's future would be as large as the largest of them. Only the

@@ -1,4 +1,4 @@
-//! The state that all gRPC calls on one client connection to the proxy share.
+//! The state that all calls on one connection share.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +8,10 @@ use crate::sessions::slot::ClientSlots;
 use crate::wire::responses::Responses;
 
 pub(crate) struct ConnectionContext {
-    /// The proxy-wide state, shared by all connections.
     pub(crate) context: Arc<Context>,
     /// The client's address, as `ip:port`.
     pub(crate) peer_text: Arc<str>,
-    /// Encodes responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
-    /// The producers and consumers that use this connection.
     pub(crate) clients: Arc<ClientSlots>,
 }
 

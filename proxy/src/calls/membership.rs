@@ -6,7 +6,7 @@
 //! of a topic and a group.
 //!
 //! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes it, and records it in
-//!    `session.member.activity`, the proxy's state of that client.
+//!    `session.member.activity`.
 //! 2. `send_heartbeat` reports that state to the masters of all the client's topics. A producer is reported as a member
 //!    of one producer group for each topic, named after the topic. Brokers send transaction checks to that group.
 //! 3. `terminate` unregisters the client from its groups, and clears the state.
@@ -48,7 +48,6 @@ pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
     }
 }
 
-/// What a broker says about a topic and a group.
 pub(crate) struct Description {
     pub(crate) rules: SendRules,
     pub(crate) is_ordered: bool,
@@ -123,7 +122,6 @@ impl Call {
         Err(refusal)
     }
 
-    /// Asks all masters for their current limit on message bodies.
     pub(crate) async fn refresh_body_limit(&self) {
         if !self.context.body_limit.can_grow() {
             return;
@@ -279,7 +277,6 @@ impl Call {
         Ok((route, description))
     }
 
-    /// Reserves memory for a topic or filter of `len` bytes, within both the client's limit and the proxy's.
     fn charge_subscription(&self, len: usize) -> Result<[Charge; 2]> {
         self.context
             .memory
@@ -363,7 +360,6 @@ impl Call {
         Ok(true)
     }
 
-    /// Builds the client's heartbeat for brokers from its recorded topics.
     pub(crate) fn heartbeat_data(&self) -> HeartbeatData {
         let member = &self.session.member;
         let activity = member.activity.lock();
@@ -388,7 +384,6 @@ impl Call {
         }
     }
 
-    /// The masters of all topics of the client.
     pub(crate) async fn masters(&self) -> BTreeSet<Arc<str>> {
         let topics = {
             let activity = self.session.member.activity.lock();
@@ -478,7 +473,6 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
     // none of the topics known here.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
-    // A client is admitted once a broker has allowed one of its calls on this connection.
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
@@ -489,7 +483,6 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
         )
         .await;
         let masters = masters.ok().and_then(Result::ok).unwrap_or_default();
-        // Ask a single master, preferring one that has not failed recently.
         let master = masters
             .iter()
             .min_by_key(|address| routes.is_suspect(address));
@@ -533,7 +526,7 @@ pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Res
             )
         });
     }
-    // Clear the client's topics. Changing `terminations` ends its waiting receive calls.
+    // Changing `terminations` ends the client's waiting receive calls.
     let mut activity = call.session.member.activity.lock();
     *activity = Activity {
         terminations: activity.terminations + 1,

@@ -1,21 +1,5 @@
-//! The proxy's handlers of the gRPC calls of RocketMQ 5 SDKs. The HTTP routes share those that send, receive and settle.
-//!
-//! Handlers:
-//!
-//! * `discovery`: topic routes and queue assignments
-//! * `send`: sending and recalling messages, and ending transactions
-//! * `receive`: receiving messages
-//! * `settle`: acknowledging, delaying or dead-lettering a received message
-//! * `telemetry`: the stream on which client and proxy exchange settings
-//! * `membership`: registering and unregistering a client at the brokers
-//!
-//! Shared by the handlers:
-//!
-//! * `dispatch`: reads a request and chooses its handler
-//! * `call`, `link`, `context`: the state of one call, of one connection, and of the whole proxy, respectively
-//! * `names`: validates topic and group names, and adds their namespace
-//! * `presence`: keeps brokers informed about a client whose calls are spread over several proxies
-//! * `rights`: detects that a client has lost an access right
+//! The handlers of the gRPC calls. The HTTP routes share those that send, receive and *settle*: acknowledge, delay or
+//! dead-letter a received message. `dispatch` chooses the handler, and `call` is its way to the brokers.
 
 pub(crate) mod call;
 pub(crate) mod context;

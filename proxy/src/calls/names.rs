@@ -1,6 +1,6 @@
-//! Validates the topic and group names in gRPC calls, and maps them to the names used at brokers. A call passes each as
-//! a `Resource`: a name and an optional namespace. With the setting `grpcEnableNamespaces`, name `A` in namespace `N`
-//! becomes `N%A`, as for clients of RocketMQ's TCP protocol. Access control sees the mapped names.
+//! Validates the topic and group names in calls, and maps them to the names used at brokers. With
+//! `grpcEnableNamespaces`, name `A` in namespace `N` becomes `N%A`, as for classic clients. Access control sees the
+//! mapped names.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -15,20 +15,19 @@ use crate::wire::status::{Refusal, Result, code};
 type NameValidator = fn(&str) -> std::result::Result<(), String>;
 
 impl Call {
-    /// Validates a topic, and returns its name at the brokers. System topics are refused.
+    /// The topic's name at the brokers. System topics are refused.
     pub(crate) fn topic<'r>(&self, resource: &'r Option<Resource>) -> Result<Cow<'r, str>> {
         self.full_name(resource, check_topic)
             .map_err(|reason| Refusal::new(code::ILLEGAL_TOPIC, reason))
     }
 
-    /// Validates a consumer group, and returns its name at the brokers. System groups are refused.
+    /// The group's name at the brokers. System groups are refused.
     pub(crate) fn group<'r>(&self, resource: &'r Option<Resource>) -> Result<Cow<'r, str>> {
         self.full_name(resource, check_group)
             .map_err(|reason| Refusal::new(code::ILLEGAL_CONSUMER_GROUP, reason))
     }
 
-    /// Returns the name, prefixed with its namespace if one applies. The name must be valid both with and without the
-    /// prefix.
+    /// The name must be valid both with and without its namespace.
     fn full_name<'r>(
         &self,
         resource: &'r Option<Resource>,

@@ -1,6 +1,5 @@
-//! Keeps brokers informed about a gRPC client whose calls a load balancer spreads over several proxies. The client has
-//! one long-lived `Telemetry` stream, over which it sends its settings and gets the brokers' requests. Its other calls,
-//! including heartbeats, may reach a proxy without that stream. This causes two problems:
+//! Keeps brokers informed about a client whose calls a load balancer spreads over several proxies. Its heartbeats may
+//! then reach a proxy without its `Telemetry` stream, which causes two problems:
 //!
 //! - Brokers keep a push consumer's in-flight messages invisible only while they know that it is alive. The regular
 //!   heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some of them.
@@ -34,7 +33,7 @@ impl Call {
             let topic_masters = self.masters().await;
             masters.retain(|address| !topic_masters.contains(address));
         }
-        // A background request must not keep the client's per-connection state (its slot) alive.
+        // A background request must not keep the slot alive.
         let call = self.without_slot().with_timeout(short_timeout);
         join_all(
             masters
@@ -77,7 +76,7 @@ impl Call {
         }
     }
 
-    /// Repeats `announce_stream` periodically. The stream's task polls this until the stream ends.
+    /// The stream's task polls this until the stream ends.
     pub(crate) async fn keep_announcing_stream(&self) -> Infallible {
         loop {
             sleep(self.context.timings.ping).await;

@@ -1,10 +1,8 @@
-//! The proxy's handler of the gRPC call `ReceiveMessage`. It pops messages from brokers and streams them to the client.
-//! The client's long poll is split into short polls, so that the proxy soon notices a new master or a departed client.
-//! Messages that do not reach the client are released for redelivery.
+//! Handles `ReceiveMessage`. The client's long poll is split into short polls, so that the proxy soon notices a new
+//! master or a departed client. Messages that do not reach the client are released for redelivery.
 //!
-//! A popped message is hidden from other consumers for its *invisible time*, and is redelivered unless it is
-//! acknowledged by then. For the SDKs' push consumers the broker extends that time automatically; simple consumers
-//! choose it themselves.
+//! The broker extends the invisible time of a push consumer's messages automatically. Simple consumers choose that time
+//! themselves.
 //!
 //! `wait_for_messages` polls the brokers until one returns a `ReceivedBatch`, which is responsible for its messages
 //! from then on:
@@ -48,7 +46,6 @@ use crate::wire::{
     Message, MessageQueue, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time,
 };
 
-/// The invisible time for push consumers, whose messages the broker renews automatically.
 const AUTO_RENEW_INVISIBLE_MS: i64 = 30_000;
 pub(crate) const MIN_INVISIBLE_MS: i64 = 1_000;
 /// Messages are passed to HTTP/2 in parts of about this size.
@@ -63,17 +60,15 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// client's subscriptions, so a client with more than this many waits for its next regular heartbeat instead.
 const MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT: usize = 64;
 
-/// A call that has passed its checks.
 struct ReceiveRequest {
     call: Call,
     group: String,
     topic: String,
-    /// The topic as the client has named it.
     resource: Option<Resource>,
     /// The tag filter, applied again here because brokers compare only hashes of tags. Kept as text, which is much
     /// smaller than a parsed list.
     tags: Option<String>,
-    /// Whether the broker keeps extending the invisible time. True for push consumers, false for simple consumers.
+    /// True for push consumers, false for simple consumers.
     auto_renew: bool,
     invisible_ms: i64,
     /// The pop request for brokers. Each poll sets its own `pollTime`.
@@ -91,8 +86,6 @@ pub(crate) struct ReceiveOptions {
     pub(crate) is_ordered: bool,
 }
 
-/// Handles `ReceiveMessage`: returns the messages as a response stream. `charge` is the request's share of the proxy's
-/// memory limit.
 pub(crate) async fn receive(
     call: Call,
     request: ReceiveMessageRequest,
@@ -115,8 +108,7 @@ pub(crate) async fn receive(
     Ok(Frames::Stream(stream::iter(frames).boxed()))
 }
 
-/// Validates the call, records the subscription, and waits for messages. `None` if none has arrived in time, or the
-/// proxy is stopping.
+/// `None` if no message has arrived in time, or the proxy is stopping.
 pub(crate) async fn next_batch(
     call: Call,
     mut request: ReceiveMessageRequest,
@@ -146,7 +138,6 @@ pub(crate) async fn next_batch(
     let receive = Arc::new(validate_request(call, &request, topic, options, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
-    // `ensure_subscribed` returns whether the subscription is new or changed.
     if call
         .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
         .await?
@@ -259,7 +250,7 @@ async fn wait_for_messages(
     loop {
         call.responses.check_room()?;
         if route.brokers.is_empty() {
-            // The topic has no route. `describe` creates the topic if the brokers allow that.
+            // `describe` creates the topic if the brokers allow that.
             (route, _) = call.describe(topic, None).await?;
         }
         let mut brokers: Vec<_> = route
@@ -272,7 +263,6 @@ async fn wait_for_messages(
             .position(|broker| broker.name == requested_broker)
         {
             brokers.rotate_left(at);
-            // A push consumer (`auto_renew`) polls only the requested broker.
             brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
         }
         let is_healthy = |broker: &&Broker| {
@@ -360,7 +350,7 @@ async fn wait_for_messages(
 }
 
 /// Polls one broker, which waits for up to `poll`. Returns `None` if it has no messages. A broker that answers too late
-/// is marked as suspect, and avoided for a while.
+/// is marked as suspect.
 async fn pop(
     receive: &Arc<ReceiveRequest>,
     broker: &Broker,
@@ -460,14 +450,13 @@ async fn fetch_batch(
     Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
 
-/// The queue id and offset of a message.
 type QueuePosition = (i32, i64);
 
 fn position_of(record: &MessageView) -> QueuePosition {
     (record.queue_id(), record.queue_offset())
 }
 
-/// The messages of one pop answer. Dropping the batch before the client has read them all releases them at the broker.
+/// The messages of one pop answer.
 pub(crate) struct ReceivedBatch {
     receive: Arc<ReceiveRequest>,
     broker: String,
@@ -602,8 +591,7 @@ impl ReceivedBatch {
         parts
     }
 
-    /// Converts a stored record to a gRPC response. If the body cannot be unpacked or is too large for the client,
-    /// dead-letters the message and returns `None`.
+    /// If the body cannot be unpacked or is too large for the client, dead-letters the message and returns `None`.
     fn convert_or_dead_letter(
         &self,
         record: &MessageView,

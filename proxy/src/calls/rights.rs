@@ -1,11 +1,8 @@
 //! Detects that a gRPC client has lost an access right. The proxy has no ACL of its own: only brokers check rights.
 //!
-//! A client's *slot* on a proxy connection keeps its session alive. At first the slot lasts only as long as the
-//! client's calls. Once a broker has allowed a call, the client is *admitted*, and the slot stays between calls. It
-//! must not outlast the client's rights, even if the client makes no further call that a broker could refuse.
-//!
-//! So the proxy keeps a *watch* open at each of the client's brokers: a heartbeat on behalf of the client, which the
-//! broker holds like a long poll. If a broker refuses it as unauthorized, the slot is revoked.
+//! An admitted client's slot must not outlast its rights, even if the client makes no further call that a broker could
+//! refuse. So the proxy keeps a *watch* open at each of the client's brokers: a heartbeat on behalf of the client,
+//! which the broker holds like a long poll. If a broker refuses it as unauthorized, the slot is revoked.
 
 use std::sync::Arc;
 
@@ -22,8 +19,7 @@ impl Call {
     /// Called when a broker has authorized this call. On the first such call, marks the client's slot as admitted, and
     /// spawns a task that revokes the slot when the client loses a right.
     pub(crate) fn admit(&self) {
-        // Start the watch only once (`slot.admit()` is true only the first time), and only for a client with an
-        // account, since an anonymous client has no right to lose.
+        // An anonymous client has no right to lose.
         if let Some(slot) = &self.slot
             && slot.admit()
             && self.session.member.identity.access_key.is_some()
@@ -80,7 +76,7 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
     }
 }
 
-/// Repeats the long poll at one broker until it is refused as unauthorized. Other errors are retried.
+/// Other errors than `UNAUTHORIZED` are retried.
 async fn watch_broker(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
     let timings = &call.context.timings;
     loop {

@@ -1,6 +1,5 @@
-//! The proxy's handlers of the producers' gRPC calls: `SendMessage`, `EndTransaction` and `RecallMessage`. For a send,
-//! the proxy validates the messages, chooses the queue, and retries where that is safe. A `Broker` in a route is a
-//! broker set: a master and its slaves.
+//! Handles the producers' calls: `SendMessage`, `EndTransaction` and `RecallMessage`. For a send, the proxy validates
+//! the messages, chooses the queue, and retries where that is safe.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +36,6 @@ const MESSAGES_FIELD: u32 = 1;
 /// Approximate size of one message's result in the response, excluding its id.
 const RESULT_BYTES: usize = 32;
 
-/// Where one message of a send is stored.
 pub(crate) struct Stored {
     /// For a duplicate, the id of its original.
     pub(crate) id: String,
@@ -46,7 +44,6 @@ pub(crate) struct Stored {
     pub(crate) is_duplicate: bool,
 }
 
-/// The result of a send.
 pub(crate) struct Sent {
     pub(crate) broker: String,
     pub(crate) messages: Vec<Stored>,
@@ -56,7 +53,6 @@ pub(crate) struct Sent {
     recall_handle: String,
 }
 
-/// Handles `SendMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
@@ -79,7 +75,6 @@ pub(crate) async fn send(
     })
 }
 
-/// Checks the messages' type against the topic, and sends them to a broker.
 pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     let ValidatedSend {
         topic,
@@ -417,7 +412,6 @@ async fn send_with_retries(
             refusing_brokers.clear();
             continue;
         }
-        // Returns the refusal as an error unless it can be retried in time.
         route = call.backoff_and_refresh_route(topic, refusal).await?;
     }
 }
@@ -478,7 +472,6 @@ fn jump_hash(key: i32, count: i32) -> i32 {
     bucket as i32
 }
 
-/// Picks a queue round-robin, preferring brokers with a healthy master.
 fn next_queue<'r>(
     call: &Call,
     route: &'r Route,

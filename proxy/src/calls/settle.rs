@@ -1,6 +1,5 @@
-//! The proxy's handlers of the gRPC calls with which a consumer settles a received message: `AckMessage`,
-//! `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`. The message's receipt handle names the broker that
-//! gets the request.
+//! Handles `AckMessage`, `ChangeInvisibleDuration` and `ForwardMessageToDeadLetterQueue`. The message's receipt handle
+//! names the broker that gets the request.
 
 use std::borrow::Cow;
 
@@ -22,8 +21,7 @@ use crate::wire::{
     Status, Time,
 };
 
-/// The suffix that marks the receipt handles of push consumers. The broker automatically extends (renews) the invisible
-/// time of their messages.
+/// The suffix that marks the receipt handles of push consumers.
 pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
 /// The last error of a message that its consumer has made a dead letter.
 const GIVEN_UP: &str = "the consumer has given up on it";
@@ -108,7 +106,6 @@ impl<'a> Receipt<'a> {
         self.change_request(invisible_ms, false, Some("retry"))
     }
 
-    /// Makes the message a dead letter.
     pub(crate) fn dead_letter_request(&self, reason: &str) -> Command {
         self.change_request(0, false, Some("reject"))
             .with_ext(LAST_ERROR, reason)
@@ -119,13 +116,10 @@ impl<'a> Receipt<'a> {
         self.change_request(delay_ms, true, None)
     }
 
-    /// Keeps the message invisible to other consumers for `invisible_ms` from now.
     fn extend_request(&self, invisible_ms: i64) -> Command {
         self.change_request(invisible_ms, false, None)
     }
 
-    /// Builds a `CHANGE_MESSAGE_INVISIBLETIME` request.
-    ///
     /// - `suspend`: the delivery does not count as an attempt.
     /// - `outcome`: `"retry"` or `"reject"` for a failed delivery. An `invisible_time` of -1 then selects the group's
     ///   retry delay.
@@ -140,8 +134,8 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
-    /// Acknowledges the message. First tries to batch it with the client's concurrent acknowledgements, which are
-    /// collected in `batches`. If that does not succeed, sends a request for this message alone.
+    /// First tries to batch the acknowledgement with the client's concurrent ones. If that does not succeed, sends it
+    /// alone.
     async fn acknowledge(&self, call: &Call, batches: Option<&AckBatches>) -> Result<()> {
         let ack = Ack {
             group: &self.group,
@@ -236,7 +230,6 @@ pub(crate) async fn settle_all(
     Ok(join_all(results).await)
 }
 
-/// Handles `AckMessage`. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn acknowledge(
     call: &Call,
     request: AckMessageRequest,

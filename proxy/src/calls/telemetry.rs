@@ -1,6 +1,5 @@
-//! The proxy's handler of the bidirectional gRPC stream `Telemetry`. The client sends its settings, and the proxy
-//! answers with the server-side settings. The stream also carries transaction checks to producers. No other call
-//! depends on it, because several SDKs reopen a broken stream late or never.
+//! Handles the stream `Telemetry`. No other call depends on it, because several SDKs reopen a broken stream late or
+//! never.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -144,8 +143,7 @@ async fn serve(
     }
 }
 
-/// Reads commands until one has settings. Returns them with their memory charge, or `None` when the client has ended
-/// the stream.
+/// Reads commands until one has settings. `None` when the client has ended the stream.
 async fn next_settings(
     context: &Context,
     commands: &mut RequestReader,
@@ -412,7 +410,6 @@ async fn answer_consumer(
     )
 }
 
-/// Removes the subscriptions to all topics that are not in `topics`.
 async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -> Result<()> {
     let kept: HashSet<&str> = topics.iter().map(Cow::as_ref).collect();
     let activity = &call.session.member.activity;

@@ -1,6 +1,5 @@
-//! Address translation for the gateway, the part of the proxy that relays RocketMQ's remoting protocol for "classic"
-//! (non-gRPC) clients. Each gateway serves one broker set (a master and its slaves). This file resolves the internal
-//! address to dial, and rewrites name-server answers so that clients see only the gateways' advertised addresses.
+//! Resolves the internal address to dial, and rewrites the name servers' answers so that clients see only the gateways'
+//! advertised addresses.
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
@@ -10,7 +9,6 @@ use crate::gateway::request::Refusal;
 
 const MASTER_ID: i64 = 0;
 
-/// The server at the end of an upstream connection.
 #[derive(Clone, Debug)]
 pub(super) enum Target {
     Master,
@@ -28,7 +26,6 @@ pub(super) struct GatewayConfig {
     pub(super) advertised: Option<String>,
 }
 
-/// Translates addresses, given the broker sets that the name servers know and one gateway's settings.
 pub(super) struct Addresses<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a GatewayConfig,
@@ -59,7 +56,6 @@ impl Addresses<'_> {
         }
     }
 
-    /// The internal address of a target.
     pub(super) fn resolve(&self, target: &Target) -> Result<String, Refusal> {
         if let Target::Selected(address) = target {
             return Ok(address.clone());

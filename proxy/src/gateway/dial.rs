@@ -1,8 +1,5 @@
-//! Opens the gateway's connections to brokers, filter servers and name servers.
-//!
-//! The gateway is the part of the proxy that relays clients of RocketMQ's TCP protocol ("remoting") to those servers.
-//! Each connection serves one client, and starts with the request `INTRODUCE_CLIENT`, which gives the server that
-//! client's address.
+//! Opens the gateway's connections to servers. Each serves one client, and starts with the request `INTRODUCE_CLIENT`,
+//! which gives the server that client's address.
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +41,6 @@ pub(super) fn unreachable_error(address: &str, cause: impl std::fmt::Display) ->
     ))
 }
 
-/// Dials servers on behalf of one client.
 #[derive(Clone)]
 pub(super) struct ClientDialer {
     pub(super) gateway: Arc<Gateway>,
@@ -77,8 +73,6 @@ impl ClientDialer {
         Ok(connection)
     }
 
-    /// Connects through an in-memory pipe if the broker runs in this process, and otherwise over TCP, with TLS if
-    /// configured.
     async fn open(&self, address: &str) -> io::Result<FrameStream> {
         let gateway = &self.gateway;
         if let Some(pipe) = gateway

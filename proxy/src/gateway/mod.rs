@@ -1,13 +1,9 @@
-//! The gateway relays RocketMQ's TCP protocol ("remoting", as opposed to gRPC) through the proxy's port, so that
-//! clients need only the proxy's address. Each client gets its own connections to the servers. The servers receive its
-//! frames unchanged, and do all access control.
+//! The gateway relays classic clients through the proxy's port. Each gateway serves one broker set, and each client
+//! gets its own connections to the servers. The servers receive its frames unchanged, and do all access control.
 //!
-//! - `relay` runs the loop for one client's connection, and `request` decides which server each frame goes to.
-//! - `upstream` forwards frames to a broker or filter server, `name_servers` to a name server, and `dial` opens those
-//!   connections.
-//! - `addresses` translates the servers' internal addresses for clients.
-//! - `topology` polls the name servers for the cluster's servers and masters.
-//! - `shared` has the state common to all connections.
+//! Begin with `relay`, the loop for one client. Its *upstream* servers are the master, a filter server and the name
+//! servers. With `SELECT_SERVER` as its first request, a client can instead *select* one server by its internal
+//! address, to which all its requests then go.
 
 mod addresses;
 mod dial;

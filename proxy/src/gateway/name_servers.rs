@@ -1,6 +1,5 @@
-//! Forwards one client's name-server requests, one at a time. This is part of the *gateway*, the proxy's relay for
-//! clients of RocketMQ's remoting protocol that cannot reach the cluster's internal addresses. A read goes to any name
-//! server, and a change to all of them. Broker addresses in the answers are replaced by gateway addresses.
+//! Forwards one client's name-server requests, one at a time. A read goes to any name server, and a change to all of
+//! them. Broker addresses in the answers are replaced by gateway addresses.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -107,7 +106,6 @@ impl NameServerCall {
     ) -> (Option<ServerConnection>, Command) {
         let gateway = &self.dialer.gateway;
         let outcome = async {
-            // The request modifies the name servers' state.
             if Trait::Changes.applies_to(self.request.code) {
                 self.call_all().await
             } else {
@@ -149,7 +147,6 @@ impl NameServerCall {
                 refusal.remark
             ))
         })?;
-        // Return the first failure, or else the first success.
         let failed = answers
             .iter()
             .position(|answer| answer.code != response::SUCCESS);

@@ -1,12 +1,8 @@
-//! The proxy's gateway loop for one client of RocketMQ's TCP protocol ("remoting"): relays frames between the client
-//! and its *upstream* servers, which are a master, a filter server and the name servers.
+//! The gateway's loop for one client, which relays frames between the client and its upstream servers.
 //!
 //! Closing a client's connection needs care, or its requests in flight hang until they time out. RocketMQ's Java client
 //! 4.9 fails them only on a TCP reset, and the Go client not even then. So the relay waits for a *quiet* moment, with
 //! all requests answered and no traffic, and then closes with a reset.
-//!
-//! With `SELECT_SERVER` as its first request, a client can *select* one server by its internal address. All its
-//! requests then go to that server.
 
 use std::future::poll_fn;
 use std::io;
@@ -159,8 +155,6 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // Any event other than a changed server ends the relay.
-                    //
                     // A new server needs a heartbeat from the client, and a reset makes the client send one at once. So
                     // end the connection if it becomes quiet soon. If it stays busy, keep relaying, because a reset
                     // could fail a send.
@@ -180,6 +174,9 @@ impl Relay {
                     tick.set(sleep(timings.short_timeout));
                 }
                 () = &mut dismissal, if !self.administers => {
+                    // `select!` tests the guard only once, before it waits. Since then, the first branch may have
+                    // relayed an administrator's request without completing, even in this same poll. From now on
+                    // the guard also keeps the finished `dismissal` from being polled again.
                     if !self.administers {
                         break self.drain().await;
                     }

@@ -1,7 +1,4 @@
-//! Classifies the frames that a client sends to the gateway, the part of the proxy that relays RocketMQ's remoting
-//! protocol to servers at internal addresses. Each request goes to the master broker, a filter server or the name
-//! servers, or gets a `Refusal`. A `Trait` is a property of a request code in the protocol's table, such as being a
-//! long poll.
+//! Classifies a client's frames. Each request goes to the master, a filter server or the name servers, or is refused.
 
 use bytes::Bytes;
 use minimq_protocol::code::{request, response};
@@ -100,7 +97,7 @@ impl Request {
     }
 }
 
-/// Where a request goes, unless the client has pinned its connection to one server with `SELECT_SERVER`.
+/// Where a request goes, unless the client has selected a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Destination {
     Master,

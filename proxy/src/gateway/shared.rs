@@ -1,5 +1,4 @@
-//! The state shared by all connections of the gateway, which relays RocketMQ's remoting protocol from the proxy's port
-//! to brokers and name servers.
+//! The state shared by all connections of the gateway.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +19,6 @@ use crate::gateway::request::{Refusal, Request};
 use crate::gateway::topology::TopologyWatch;
 use crate::timings::Timings;
 
-/// The client's address and TLS status, as determined when its connection was accepted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientIdentity {
     pub(crate) address: SocketAddr,
@@ -43,7 +41,6 @@ impl Stats {
 
 pub(crate) struct Gateway {
     config: GatewayConfig,
-    /// The cluster's servers, polled from the name servers.
     pub(super) topology: TopologyWatch,
     /// Provides the TLS settings for connections to servers.
     pub(super) client: Client,

@@ -1,5 +1,4 @@
-//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters. The *gateway*, the
-//! part of the proxy that relays RocketMQ's remoting protocol, needs it to know where to send requests.
+//! Polls the name servers for the cluster's topology: its servers, and which brokers are masters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,6 +1,5 @@
-//! The proxy's gateway relays clients of RocketMQ's remoting protocol to the servers. `Upstream` is its connection to
-//! one broker or filter server on behalf of one client. It connects on demand, queues requests meanwhile, and tracks
-//! the requests in flight, so that they can be answered with an error if the connection ends.
+//! The connection to one broker or filter server on behalf of one client. It connects on demand, queues requests
+//! meanwhile, and tracks the requests in flight, so that they can be answered with an error if the connection ends.
 //!
 //! It has no task of its own: the client's relay adds requests with `push`, and does the I/O by calling `poll`. The
 //! `Target` may be a role, such as "the master", so successive connections can lead to different servers. A working
@@ -36,7 +35,6 @@ enum State {
     Retiring(ServerConnection, Pin<Box<Sleep>>),
 }
 
-/// Why a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     /// The connection broke, or did not drain in time. The server may have handled the unanswered requests.
@@ -68,7 +66,6 @@ impl Upstream {
         }
     }
 
-    /// Pins this upstream to the server that the client has chosen with `SELECT_SERVER`.
     pub(super) fn select(&mut self, connection: ServerConnection) {
         self.target = Target::Selected(connection.address.clone());
         self.state = State::Connected(connection);

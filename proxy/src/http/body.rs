@@ -19,7 +19,7 @@ pub(super) fn announced_len(body: &Incoming) -> usize {
     usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX)
 }
 
-/// Returns the body, and its share of the proxy's memory limit. Memory is taken only as the bytes arrive.
+/// Memory is charged only as the bytes arrive.
 pub(super) async fn read(
     context: &Context,
     mut body: Incoming,

@@ -27,7 +27,7 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-/// Begins the call of a request. `group` is empty for a send.
+/// `group` is empty for a send.
 pub(super) fn begin_call(
     connection: &ConnectionContext,
     peer: Peer,

@@ -1,14 +1,8 @@
 //! Sending and receiving over plain HTTP, below the path `/v1/`. `openapi.json` describes the routes, and
 //! `docs/develop/http.md` their use.
 //!
-//! A request becomes the message of the equivalent gRPC call, and is passed to the same handlers in `calls`. So routing,
-//! failover, limits and draining are those of the SDKs.
-//!
-//! * `dispatch`: the way of a request, through the modules below
-//! * `route`, `query`, `body`: read its path, its parameters and its body
-//! * `caller`: its credentials, and the session that it shares with other requests
-//! * `send`, `receive`, `settle`: the operations
-//! * `error`: statuses and the JSON of errors
+//! A request becomes the message of the equivalent gRPC call, and is passed to the same handlers in `calls`. So
+//! routing, failover, limits and draining are those of the SDKs. `dispatch` shows the way of a request.
 
 mod body;
 pub(crate) mod caller;

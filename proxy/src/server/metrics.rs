@@ -1,8 +1,4 @@
-//! Metrics and health of a proxy, served through the trait `Monitored`: `figures` writes the metrics, and `trouble`
-//! returns the current health problem.
-//!
-//! *SDKs* are RocketMQ 5 gRPC clients. *Classic* clients use RocketMQ's older TCP protocol, and are relayed by the
-//! proxy's *gateway*.
+//! The metrics and health of a proxy.
 
 use std::fmt;
 use std::sync::Arc;

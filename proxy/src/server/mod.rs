@@ -1,7 +1,4 @@
-//! Starts and stops a proxy: binds its port, builds the shared state, and spawns its background tasks.
-//!
-//! The proxy translates the calls of RocketMQ 5 gRPC clients into broker requests. Its optional gateway also relays
-//! clients of RocketMQ's older TCP protocol ("remoting") to the brokers and name servers.
+//! Starts and stops a proxy.
 
 mod metrics;
 mod reports;

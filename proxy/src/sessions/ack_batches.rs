@@ -29,12 +29,11 @@ const ITEM_SPAN: i64 = 1024;
 #[derive(Default)]
 pub(crate) struct AckBatches(Mutex<Vec<Weak<Batch>>>);
 
-/// One acknowledgement of a call.
 pub(crate) struct Ack<'a> {
     pub(crate) group: &'a str,
     pub(crate) topic: &'a str,
     pub(crate) handle: ReceiptHandle<'a>,
-    /// The authentication headers of the gRPC call: its date, and the signature of that date.
+    /// The authentication headers of the call.
     pub(crate) date_and_signature: &'a Option<(String, String)>,
     pub(crate) deadline: Instant,
 }

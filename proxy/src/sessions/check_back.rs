@@ -1,5 +1,4 @@
-//! Forwards a transaction check (a broker's question whether to commit or roll back a half message) to a gRPC producer,
-//! over that producer's `Telemetry` stream.
+//! Forwards a broker's transaction check to a producer, over its `Telemetry` stream.
 
 use std::sync::Arc;
 
@@ -16,8 +15,6 @@ use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 /// An upper bound on the bytes that the topic and the transaction id add to the message.
 const CHECK_OVERHEAD: usize = 1024;
 
-/// Forwards the check that a broker has sent for the client `addressee`. A `Member` is a gRPC client of this proxy.
-///
 /// The broker picks any producer of the topic, which may have no open stream or no transaction checker. If the
 /// addressee lacks a stream or has never sent a transaction, the check goes to a producer at this proxy that has a
 /// stream, preferably one that has sent transactions.

@@ -1,4 +1,4 @@
-//! `Member`: the proxy's record of one gRPC producer or consumer, with its identity, SDK, topics and subscriptions.
+//! The proxy's record of one producer or consumer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::sessions::stream::TelemetrySender;
 use crate::wire::headers::Headers;
 
-/// Identifies a client. Includes the account, because clients choose their ids freely.
+/// Includes the account, because clients choose their ids freely.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) client_id: String,
@@ -30,16 +30,13 @@ pub(crate) struct SendRules {
     pub(crate) has_dedup_window: bool,
 }
 
-/// A topic that a client sends to.
 pub(crate) struct PublishedTopic {
     pub(crate) rules: SendRules,
     /// The topic as the client names it, which may be without its namespace.
     pub(crate) requested_name: String,
-    /// Holds this entry's memory against the client's limit and the proxy's.
     pub(crate) _charges: [Charge; 2],
 }
 
-/// A topic that a client receives.
 pub(crate) struct SubscribedTopic {
     pub(crate) data: SubscriptionData,
     pub(crate) _charges: [Charge; 2],
@@ -53,7 +50,6 @@ pub(crate) struct Activity {
     pub(crate) group: Option<String>,
     pub(crate) is_push: bool,
     pub(crate) subscriptions: BTreeMap<String, SubscribedTopic>,
-    /// The client's open `Telemetry` stream.
     pub(crate) stream: Option<TelemetrySender>,
     /// Counts the client's termination notices. Waiting receive calls end when this changes.
     pub(crate) terminations: u64,
@@ -89,7 +85,6 @@ pub(crate) struct Member {
     pub(crate) version: String,
     /// When this proxy first saw the client.
     started_ms: i64,
-    /// Whether the proxy has already logged that it ignores this client's namespace.
     pub(crate) has_warned_of_namespace: AtomicBool,
     /// The memory charged for this client's topics and filters.
     pub(crate) subscription_bytes: ByteCount,
@@ -138,7 +133,6 @@ impl Member {
         let started = self.started_ms.to_string();
         let properties = [
             (ConsumerRunningInfo::CONSUME_TYPE, consume_type.as_str()),
-            // Marks the client as a POP consumer.
             (ConsumerRunningInfo::RECEIVES, "true"),
             (ConsumerRunningInfo::CLIENT_VERSION, &self.version),
             (ConsumerRunningInfo::CONSUMER_START_TIMESTAMP, &started),

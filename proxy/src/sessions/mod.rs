@@ -1,12 +1,4 @@
-//! The state that the proxy keeps for each gRPC client (a producer or consumer) between calls.
-//!
-//! * `session`: a client's connections to the brokers, and the handler of the brokers' requests to it
-//! * `member`: a client's identity, topics and subscriptions
-//! * `slot`: tracks the clients on one gRPC connection, and keeps their sessions alive
-//! * `stream`: sends commands to a client over its `Telemetry` stream
-//! * `check_back`: forwards a broker's transaction check to a producer
-//! * `ack_batches`: batches a client's acknowledgements into one broker request
-//! * `refused_starts`: remembers why a client's initial settings were refused
+//! The state that the proxy keeps for each client between calls.
 
 pub(crate) mod ack_batches;
 mod check_back;

@@ -1,9 +1,8 @@
 //! Remembers why a gRPC client was refused at startup, so that RocketMQ's Java SDK reports the real reason.
 //!
-//! A client starts by calling `QueryRoute` for its topics, and then sends its `Settings` (what it publishes or
-//! subscribes to) on a `Telemetry` stream. If the proxy refuses the settings, the stream ends. The Java SDK tries twice
-//! more on the ended stream and reports only the last failure, which hides the reason. So the proxy repeats the
-//! original refusal in its answer to each retry's `QueryRoute`.
+//! A client starts by calling `QueryRoute` for its topics, and then sends its settings. If the proxy refuses the
+//! settings, the stream ends. The Java SDK tries twice more on the ended stream and reports only the last failure,
+//! which hides the reason. So the proxy repeats the original refusal in its answer to each retry's `QueryRoute`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,6 @@
-//! The proxy's sessions, one for each gRPC producer or consumer, and the handler of the requests that brokers send to a
-//! session. A session has its own connection to each broker that it uses, so brokers list it like any other client.
-//! It *lingers* (is kept) for a while after the client's connections end, because a load balancer may open a new
-//! connection for each call.
+//! Sessions, and the handler of the requests that brokers send to them. A session has its own connection to each broker
+//! that it uses, so brokers list it like any other client. It *lingers* for a while after the client's connections end,
+//! because a load balancer may open a new connection for each call.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,9 +21,7 @@ use crate::wire::status::{Refusal, Result, code};
 
 pub(crate) struct Session {
     sessions: Weak<Sessions>,
-    /// The client's identity and state.
     pub(crate) member: Arc<Member>,
-    /// This session's connections to the brokers.
     pub(crate) brokers: Client,
     /// The round-robin counter for choosing a queue to send to.
     pub(crate) queue_counter: AtomicUsize,
@@ -45,7 +42,7 @@ impl Drop for Session {
     }
 }
 
-/// The registry of sessions. A session lives while a connection or a call holds a reference to it, or while it lingers.
+/// A session lives while a connection or a call holds a reference to it, or while it lingers.
 pub(crate) struct Sessions {
     all: Mutex<HashMap<Identity, Weak<Session>>>,
     /// The lingering sessions, each with the time when its last connection ended. Never lock this while holding `all`,
@@ -109,7 +106,6 @@ impl Sessions {
         }
     }
 
-    /// Returns the client's session, and creates it if there is none.
     pub(crate) fn open(
         self: &Arc<Self>,
         identity: &Identity,

@@ -1,9 +1,5 @@
-//! Tracks the gRPC clients on one proxy connection. A client's `Session` is its state in the proxy, which can outlive a
-//! connection. Its *slot* represents it on this connection, and keeps the session alive.
-//!
-//! At first a slot lasts only as long as the client's calls, so that unauthorized clients hold no resources. Once a
-//! broker has allowed a call, the client is *admitted*: its slot stays until it is idle, the connection ends, or one of
-//! its rights is revoked.
+//! The slots of one connection. A slot lasts only as long as its calls until the client is admitted, so that
+//! unauthorized clients hold no resources.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,8 +14,7 @@ use crate::sessions::session::{Session, Sessions};
 use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result};
 
-/// The slot of one client on one connection. The client's calls share it, and after admission the connection holds it
-/// too.
+/// The client's calls share the slot, and after admission the connection holds it too.
 pub(crate) struct ClientSlot {
     slots: Weak<ClientSlots>,
     identity: Identity,
@@ -55,7 +50,6 @@ impl ClientSlot {
         })
     }
 
-    /// Records that the broker at `address` has accepted the client's account.
     pub(crate) fn set_authenticating_broker(&self, address: &Arc<str>) {
         self.authenticating_broker.get_or_init(|| address.clone());
     }
@@ -68,7 +62,7 @@ impl ClientSlot {
         self.is_admitted.load(Ordering::Relaxed)
     }
 
-    /// Admits the client, so that the slot outlasts its calls. Returns false if it was already admitted.
+    /// Returns false if the client was already admitted.
     pub(crate) fn admit(self: &Arc<Self>) -> bool {
         // The plain load avoids an atomic write on every call.
         if self.is_admitted() || self.is_admitted.swap(true, Ordering::Relaxed) {
@@ -87,7 +81,6 @@ impl ClientSlot {
         }
     }
 
-    /// Waits until this slot is revoked, and returns the reason.
     pub(crate) async fn revoked(&self) -> Refusal {
         let mut receiver = self.revocation.1.clone();
         loop {
@@ -140,7 +133,6 @@ struct SlotEntry {
     is_used: bool,
 }
 
-/// The clients of one connection.
 pub(crate) struct ClientSlots {
     sessions: Arc<Sessions>,
     bindings: Mutex<HashMap<Identity, SlotEntry>>,
@@ -157,7 +149,6 @@ impl ClientSlots {
         })
     }
 
-    /// Returns the client's session and slot for a call, and creates them if necessary.
     pub(crate) fn bind(
         self: &Arc<Self>,
         identity: Identity,
@@ -189,7 +180,6 @@ impl ClientSlots {
         Ok(binding)
     }
 
-    /// Keeps a slot until it is idle or the connection ends.
     fn keep_alive(&self, slot: &Arc<ClientSlot>) {
         if let Some(entry) = self.bindings.lock().get_mut(&slot.identity)
             && std::ptr::eq(entry.slot.as_ptr(), &**slot)

@@ -1,5 +1,4 @@
-//! Sends commands (settings and transaction checks) from the proxy to a client over the gRPC stream `Telemetry`, within
-//! the memory limit for unread responses.
+//! Sends settings and transaction checks over a `Telemetry` stream, within the memory limit for unread responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +11,9 @@ use tokio::time::sleep;
 use crate::wire::TelemetryCommand;
 use crate::wire::responses::Responses;
 
-/// The proxy's side of a stream.
 #[derive(Clone)]
 pub(crate) struct TelemetrySender {
     pub(crate) frames: mpsc::Sender<tonic::Result<Bytes>>,
-    /// Encodes the connection's responses, and counts the bytes that the client has not read yet.
     pub(crate) responses: Arc<Responses>,
 }
 

@@ -67,8 +67,7 @@ async fn accept(
     }
 }
 
-/// Determines the client's real address, and then serves the connection. `permit` is `None` if the connection exceeds
-/// the limit.
+/// `permit` is `None` if the connection exceeds the limit.
 async fn serve(
     proxy: Arc<ProxyState>,
     stream: TcpStream,
@@ -93,7 +92,6 @@ async fn serve(
         .await
     {
         Some(Ok(Some(client))) => protocols::serve(proxy, stream, client, permit).await,
-        // The PROXY header is not acceptable. Warn at most once per `warning_interval`.
         Some(Err(error))
             if is_due(
                 &proxy.last_header_warning,

@@ -37,7 +37,6 @@ pub(super) struct AuthorityRewriter {
     hpack: HpackState,
 }
 
-/// Splits up to `left` bytes off the front of `bytes`, and subtracts their number from `left`.
 fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
     let len = bytes.len().min(*left);
     *left -= len;

@@ -17,7 +17,6 @@ use crate::wire::memory::CALL_BYTES;
 
 pub(super) struct Connection {
     pub(super) proxy: Arc<ProxyState>,
-    /// The state that the connection's calls share. Its `clients` track the clients that use this connection.
     pub(super) shared: Arc<ConnectionContext>,
     pub(super) peer: Peer,
     /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
@@ -31,7 +30,6 @@ pub(super) struct Connection {
 /// Counts a call until it is dropped.
 pub(super) struct OpenCall {
     connection: Arc<Connection>,
-    /// The call's share of the proxy's memory budget, released on drop.
     _overhead: Charge,
 }
 
@@ -87,7 +85,6 @@ impl Connection {
             () = self.proxy.gateway.dismissal.until_due(context.timings.drain) => {}
             () = context.stopping.cancelled() => {}
         }
-        // Give open calls time to finish.
         shut_down_gracefully(serving.as_mut());
         let grace_period = if context.stopping.is_cancelled() {
             Duration::from_secs(context.config.grpc.shutdown_s)
@@ -140,7 +137,7 @@ impl Connection {
         }
     }
 
-    /// Begins a call. The error names the limit that forbids it.
+    /// The error names the limit that forbids the call.
     pub(super) fn open_call(self: &Arc<Self>) -> Result<OpenCall, String> {
         self.total_calls.fetch_add(1, Ordering::Relaxed);
         let already_open = self.open_calls.fetch_add(1, Ordering::Relaxed);

@@ -40,7 +40,6 @@ pub async fn run_with_calls<C: Future>(
             // A panic ends only its own call.
             calls.push(AssertUnwindSafe(call).catch_unwind());
         }
-        // Give the newly added calls their first poll.
         while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
         output
     })

@@ -1,5 +1,4 @@
-//! The proxy's gRPC layer on top of HTTP/2: routes a request by its path to the health service or a messaging handler,
-//! and builds the response body and trailers.
+//! The gRPC layer on top of HTTP/2: routes a request by its path, and builds the response's body and trailers.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -26,8 +25,7 @@ use crate::wire::{HEALTH_SERVICE, Outcome, SERVICE};
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
 
-/// Answers one request. The future is boxed, because it would otherwise be copied several times on its way to the
-/// executor.
+/// The future is boxed, because it would otherwise be copied several times on its way to the executor.
 pub(super) fn serve(
     connection: Arc<Connection>,
     request: Request<Incoming>,

@@ -15,7 +15,6 @@ use crate::wire::{HealthCheckRequest, HealthCheckResponse, SERVICE, serving_stat
 
 pub(super) const MAX_REQUEST_BYTES: usize = 1 << 10;
 
-/// Handles a call of the method `Check` or `Watch`.
 pub(super) async fn answer(
     connection: &Arc<Connection>,
     method: &str,
@@ -89,7 +88,6 @@ fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
             if has_stopped {
                 return None;
             }
-            // Poll the status periodically, but wake at once when the proxy begins to drain or to stop.
             let _ = timeout(
                 context.timings.health_watch,
                 next_shutdown_stage.cancelled(),

@@ -24,7 +24,6 @@ const SURPLUS_STREAMS: usize = 100;
 
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
-    // Some SDKs send an `:authority` header that the HTTP/2 library would reject, so it is overwritten.
     stream.correction = Correction::Authority(AuthorityRewriter::new());
     let service = service_fn(|request| {
         if is_grpc(&request) {
@@ -50,7 +49,6 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         connection.supervise(serving, http2::Connection::graceful_shutdown)
     })
     .await;
-    // Detach the producers and consumers that used this connection.
     connection.shared.clients.close();
 }
 

@@ -1,10 +1,9 @@
-//! A test helper that randomly corrupts valid input, to fuzz the parsers that read a connection before authentication.
+//! A test helper that randomly damages valid input, to fuzz the parsers that read a connection before authentication.
 
 /// Boundary values for lengths and flags, and the separators of lines and words.
 const BOUNDARY_BYTES: &[u8] = b"\0\x01\x0F\x3F\x7F\x80\xFF\r\n ";
 
-/// Applies one to three random edits. Each flips a bit, overwrites a byte, inserts a run of bytes, removes a byte, or
-/// truncates the input.
+/// Applies one to three random edits.
 pub(super) fn mutate(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
     for _ in 0..random.u8(1..4) {
         let Some(at) = random.choice(0..bytes.len()) else {

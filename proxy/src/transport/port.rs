@@ -1,5 +1,4 @@
-//! The state shared by all connections on the proxy's port: the TLS acceptor, the connection limit, call counts and
-//! readiness. The port serves both gRPC and remoting, RocketMQ's TCP protocol.
+//! The state shared by all connections on the proxy's port.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,18 +18,15 @@ use crate::upstream::reachability::Reachability;
 
 pub(crate) struct ProxyState {
     pub(crate) context: Arc<Context>,
-    /// Relays the requests of remoting clients.
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) reachability: Arc<Reachability>,
     pub(super) acceptor: Option<Arc<Acceptor>>,
     /// The permits of `grpcMaxConnections`.
     pub(super) connection_permits: Arc<Semaphore>,
     pub(crate) counts: CallCounts,
-    /// When a connection that failed before its first call was last logged, for rate limiting.
+    /// When each kind of warning was last logged, for rate limiting.
     last_failure_warning: Mutex<Option<Instant>>,
-    /// When a connection over the limit was last logged.
     pub(super) last_limit_warning: Mutex<Option<Instant>>,
-    /// When a bad or missing PROXY protocol header was last logged.
     pub(super) last_header_warning: Mutex<Option<Instant>>,
     /// Cancelled when shutdown begins: health checks then fail, but calls are still served.
     pub(crate) draining: CancellationToken,

@@ -1,6 +1,4 @@
-//! Performs the TLS handshake of a connection to the proxy, and detects its protocol by the first bytes. The proxy
-//! serves HTTP/2 and HTTP/1.1 itself. Clients of RocketMQ's remoting protocol go to its gateway, which relays them to
-//! the servers.
+//! Performs the TLS handshake of a connection, and detects its protocol by the first bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -43,8 +41,7 @@ impl Protocol {
     }
 }
 
-/// Serves a connection. `permit` is `None` if the connection exceeds `grpcMaxConnections`; its requests are then
-/// refused.
+/// `permit` is `None` if the connection exceeds `grpcMaxConnections`; its requests are then refused.
 pub(super) async fn serve(
     proxy: Arc<ProxyState>,
     socket: TcpStream,
@@ -108,8 +105,6 @@ async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked
     }))
 }
 
-/// Hands a remoting client to the gateway. With a `refusal_reason`, the gateway answers with that error instead of
-/// relaying.
 async fn serve_remoting(
     proxy: &ProxyState,
     stream: Stream,

@@ -40,7 +40,6 @@ impl BodyLimit {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// Whether a broker's report could still raise the limit.
     pub(crate) fn can_grow(&self) -> bool {
         self.get() < self.ceiling
     }

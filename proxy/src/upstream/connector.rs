@@ -1,5 +1,4 @@
-//! Creates the clients with which the gRPC proxy reaches brokers over RocketMQ's TCP protocol, and limits the total
-//! bytes in their send queues.
+//! Creates the clients with which the proxy reaches brokers, and limits the total bytes in their send queues.
 
 use std::sync::Arc;
 
@@ -46,7 +45,7 @@ impl Connector {
         }
     }
 
-    /// Creates a client. `request_handler` serves the requests that brokers send to it.
+    /// `request_handler` serves the requests that brokers send to it.
     pub(crate) fn client(
         &self,
         request_handler: Arc<dyn ServerRequests>,

@@ -1,9 +1,4 @@
-//! The gRPC proxy's connections to name servers and brokers.
-//!
-//! - `body_limit`: the maximum message size, which follows the limits that the brokers report.
-//! - `connector`: creates the clients that connect to brokers.
-//! - `reachability`: probes name servers and brokers, to decide whether the proxy is ready.
-//! - `routes`: caches which brokers and queues each topic has.
+//! The proxy's connections to name servers and brokers.
 
 pub(crate) mod body_limit;
 pub(crate) mod connector;

@@ -1,5 +1,4 @@
-//! The proxy's cache of topic routes, fetched from the name servers. A route lists a topic's broker sets (each a master
-//! and its slaves) with their queue counts. Also tracks *suspect* brokers, which have failed recently and are avoided.
+//! The proxy's cache of routes, and its list of suspect brokers.
 //!
 //! An ordered (FIFO) message's queue is chosen by hashing its message group over the route's queues. A set that is down
 //! therefore stays in the route for a while: dropping it would move message groups to other queues, and break their
@@ -34,7 +33,6 @@ const DEFAULT_CLUSTER: &str = "DefaultCluster";
 pub(crate) struct Broker {
     pub(crate) name: String,
     cluster: String,
-    /// The address of the member with broker id 0, which is the master.
     master: Option<Arc<str>>,
     /// Each count is 0 if the topic's permission forbids that access.
     pub(crate) read_queues: i32,
@@ -189,7 +187,6 @@ impl Routes {
         let called_at = Instant::now();
         let mut last_fetch = topic.last_fetch.lock().await;
         let cached_route = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
-        // Reuse the cached route if the last fetch is recent enough.
         if let Some(last) = cached_route.clone().filter(|_| {
             last_fetch
                 .as_ref()
@@ -223,7 +220,6 @@ impl Routes {
         Ok(route)
     }
 
-    /// Drops the cached route, because the topic has changed.
     pub(crate) fn invalidate(&self, name: &str) {
         self.topics.write().remove(name);
     }
@@ -310,7 +306,6 @@ impl Routes {
         ClusterInfo::from_json(&answer.body).map_err(|_| unexpected_answer(&answer))
     }
 
-    /// The masters of all brokers.
     pub(crate) async fn all_masters(&self) -> Result<Vec<Arc<str>>> {
         let brokers = self
             .fetch_cluster_info()

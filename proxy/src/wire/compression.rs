@@ -23,7 +23,6 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// Parses the value of the header `grpc-encoding`.
     pub(crate) fn from_header(name: &str) -> tonic::Result<Self> {
         match name {
             "" | "identity" => Ok(Self::Identity),
@@ -35,8 +34,8 @@ impl Encoding {
         }
     }
 
-    /// Decompresses a message, and adds its size to `charge`, the request's share of the proxy's memory limit. Stops
-    /// without an error once the output exceeds `max_len`, so the caller must check the length.
+    /// Adds the decompressed size to `charge`. Stops without an error once the output exceeds `max_len`, so the caller
+    /// must check the length.
     pub(crate) fn decompress(
         self,
         compressed: &[u8],

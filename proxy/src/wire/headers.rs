@@ -1,4 +1,4 @@
-//! Extracts and parses the gRPC request headers that the proxy uses, such as the client id, credentials and timeout.
+//! The gRPC request headers that the proxy uses.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Memory accounting of the proxy: limits the bytes held for gRPC requests, responses and subscriptions, and returns
-//! free memory to the operating system when the load drops. A `Charge` adds bytes to a `ByteCount` until it is dropped.
+//! free memory to the operating system when the load drops.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Validates gRPC messages and converts them to the broker's format, and converts stored records back to gRPC messages.
-//! The broker's format is that of RocketMQ's original remoting protocol, so gRPC clients and remoting clients can read
-//! each other's messages.
+//! SDKs and classic clients can therefore read each other's messages.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -113,8 +112,8 @@ pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     prost::Message::decode(encoded).map_err(malformed_request)
 }
 
-/// Validates a message and converts it for a send. `charge` tracks the request's memory use, and already covers the
-/// encoded bytes; this adds the size of the result and the growth of the body by decompression.
+/// Validates a message and converts it for a send. `charge` already covers the encoded bytes; this adds the size of the
+/// result and the growth of the body by decompression.
 pub(crate) fn validate(
     topic: &str,
     message: Message,

@@ -2,8 +2,7 @@
 //! <https://github.com/apache/rocketmq-apis>.
 //!
 //! The definitions are simplified without changing the protobuf encoding: an enum is an `i32` with constants, a `oneof`
-//! is a group of optional fields, and a map is a list of pairs. The submodules decode and encode these messages, and
-//! account for their memory.
+//! is a group of optional fields, and a map is a list of pairs.
 #![allow(missing_docs, reason = "the protocol defines the fields")]
 
 pub(crate) mod compression;

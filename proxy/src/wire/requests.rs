@@ -1,7 +1,6 @@
 //! Reads the gRPC messages of a request body. Each has a 5-byte prefix: a compression flag and its length.
 //!
-//! Memory is allocated as the bytes arrive, so a client cannot reserve memory just by announcing a large length. A
-//! `RequestCharge` counts that memory against the proxy's budget until it is dropped.
+//! Memory is allocated as the bytes arrive, so a client cannot reserve memory just by announcing a large length.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -56,7 +55,6 @@ impl RequestReader {
         self.max_len = max_len;
     }
 
-    /// Reads the single message of a unary call.
     pub(crate) async fn read_single(
         mut self,
         memory: &MemoryBudget,

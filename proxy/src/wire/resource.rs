@@ -6,7 +6,7 @@ use minimq_protocol::name;
 
 use crate::wire::Resource;
 
-/// The name that the client sent, or "" if the resource is missing.
+/// Empty if the resource is missing.
 pub(crate) fn requested_name(resource: &Option<Resource>) -> &str {
     resource.as_ref().map_or("", |resource| &resource.name)
 }

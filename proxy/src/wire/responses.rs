@@ -22,7 +22,6 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The length of gRPC's message prefix: a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
 
-/// The messages of a response.
 pub(crate) enum Frames {
     /// `None` once it is taken.
     One(Option<Bytes>),
@@ -39,7 +38,6 @@ impl Frames {
     }
 }
 
-/// The response encoder and memory accounting of one connection.
 pub(crate) struct Responses {
     limit: u64,
     proxy_bytes: ByteCount,
@@ -87,7 +85,6 @@ impl Responses {
         self.charge_until_dropped(bytes)
     }
 
-    /// A response of one message.
     pub(crate) fn unary(&self, message: &impl Message) -> Frames {
         Frames::One(Some(self.encode(message)))
     }
@@ -98,7 +95,6 @@ impl Responses {
         Ok(self.unary(message))
     }
 
-    /// Wraps the bytes of a response, and charges their memory until the result is dropped.
     pub(crate) fn charge_until_dropped(&self, bytes: Vec<u8>) -> Bytes {
         let cost = bytes.capacity() + size_of::<UnsentResponse>();
         Bytes::from_owner(UnsentResponse {

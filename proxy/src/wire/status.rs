@@ -69,7 +69,6 @@ pub(crate) enum Retry {
     OutcomeUnknown,
 }
 
-/// Why a call fails.
 #[derive(Clone, Debug)]
 pub(crate) struct Refusal {
     pub(crate) code: i32,
@@ -128,7 +127,6 @@ impl Refusal {
         }
     }
 
-    /// The error text, truncated for the client.
     pub(crate) fn reason(&self) -> &str {
         &self.message[..self.message.floor_char_boundary(MAX_REASON_BYTES)]
     }

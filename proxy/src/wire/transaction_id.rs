@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-/// The location of a half message (an uncommitted transactional message), so that any proxy can end its transaction
-/// without keeping state.
+/// The location of a half message, so that any proxy can end its transaction without keeping state.
 pub(crate) struct TransactionId<'a> {
     pub(crate) log_offset: i64,
     pub(crate) queue_offset: i64,
