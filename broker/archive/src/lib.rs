@@ -1,15 +1,24 @@
-//! The archive, the broker's tiered storage: keeps old messages in a folder or in S3, as immutable objects called
-//! segments. Each segment has messages of one topic; `README.md` describes the format. The broker decides what is
-//! archived, and keeps the list of segments. This crate's API is not stable.
+//! The archive, the broker's tiered storage: keeps old messages in a folder or in S3. `README.md` describes the format.
+//! The broker decides what is archived, and keeps the list of segments. This crate's API is not stable.
+//!
+//! - A *segment* is an immutable object with the records of one topic from a range of the commit log. It has a
+//!   signature, blocks, a key table, an index, and a trailer of fixed size.
+//! - A *block* is a compressed run of one queue's records.
+//! - The *key table* maps the hash of a message key or of a log offset to the blocks that may contain the message. It
+//!   is split into *pages* by hash, so a lookup reads only one page.
+//! - The *index* locates the blocks and pages. It also has the end offset of each queue of the topic, even of one
+//!   without a record in the segment.
+//! - A topic's *manifest* is a small text object beside its segments, with its settings, its lost offsets and its *low
+//!   watermark*, below which messages have expired or were purged.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `storage` | stores named objects in a folder, in S3, or in memory for tests; also used by backups |
 //! | `segment` | writes, parses and verifies segments; its `scan` reads them without the broker's list |
-//! | `manifest` | a topic's metadata: settings, low watermarks (oldest retained offsets) and lost offsets |
+//! | `manifest` | encodes and parses manifests |
 //! | `read` | finds messages in a list of segments, with caches and read-ahead |
 //!
-//! Errors name the object and the remedy. Corruption has the kind `InvalidData`, and a missing segment `NotFound`.
+//! Errors name the object and the remedy. Damage has the kind `InvalidData`, and a missing segment `NotFound`.
 
 #![forbid(unsafe_code)]
 

@@ -4,7 +4,6 @@ use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
 
 use crate::change::{Decoder, Encoder};
 
-/// A change of the copy.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CatalogCopyEdit {
     Store(Entry),

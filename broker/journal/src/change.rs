@@ -42,7 +42,7 @@ pub enum Change {
         topic: String,
         edit: ArchiveEdit,
     },
-    /// Records which archive (long-term message storage) this broker uses, and whether it owns it.
+    /// Records which archive this broker uses, and whether it owns it.
     ArchiveOwner(ArchiveOwner),
     /// Raises only the version of the topic table, so that name servers read the table again.
     TopicsVersion(DataVersion),
@@ -123,7 +123,6 @@ pub enum Change {
     },
     /// The preceding `ModulePart`s form this version of a filter.
     FilterDeployed(FilterVersion),
-    /// Deletes the filter with this name and version.
     FilterDeleted(String, i32),
     FilterAttached(Box<FilterAttachment>),
     FilterDetached {
@@ -147,7 +146,7 @@ pub enum Change {
         group: Arc<str>,
         topic: String,
     },
-    /// Changes this broker's copy of the catalog, the cluster-wide metadata that the name servers keep.
+    /// Changes this broker's copy of the catalog.
     Catalog(CatalogCopyEdit),
     /// A change written by a later release, which a reader may ignore and omit from its snapshots. This release writes
     /// none, because release 0.1.4 would stop using a journal that contains one.
@@ -179,11 +178,7 @@ impl Change {
         }
     }
 
-    /// Appends the change's bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        // An earlier release cannot decode a kind that it does not know. So some newer changes are stored "in
-        // disguise": as an older kind under a reserved name, which such a release applies harmlessly. For example,
-        // `QueueEnds` is stored as the `Offsets` of the group `minimq.queueEnds`. `decode` converts them back.
         if let Some(stored) = to_compat_form(self) {
             return stored.encode(out);
         }
@@ -409,7 +404,6 @@ impl Encoder<'_> {
             self.0.put_u8(rest as u8 | 0x80);
             rest >>= 7;
         }
-        // The last byte has no continuation bit. `kind` just writes one byte.
         self.kind(rest as u8)
     }
 
@@ -422,7 +416,6 @@ impl Encoder<'_> {
         self.bytes(text.as_bytes())
     }
 
-    /// Writes the number of items, and then each item.
     pub(crate) fn list<T>(
         &mut self,
         items: impl ExactSizeIterator<Item = T>,
@@ -455,9 +448,7 @@ impl Encoder<'_> {
         })
     }
 
-    /// Writes one change of a group's POP state in a queue. That state is a cursor (the next new message) and *runs* of
-    /// consecutive unacknowledged messages. The consumer that holds a message (`holder`) is not stored, and is decoded
-    /// as 0.
+    /// The consumer that holds a message (`holder`) is not stored, and is decoded as 0.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),
@@ -529,7 +520,7 @@ impl<'b> Decoder<'_, 'b> {
         (0..self.number()?).map(|_| item(self)).collect()
     }
 
-    /// Reads an optional string. The outer `None` means invalid input.
+    /// The outer `None` means invalid input.
     fn optional_text(&mut self) -> Option<Option<String>> {
         match self.number()? {
             0 => Some(None),

@@ -37,7 +37,7 @@ impl JournalCheck {
         })
     }
 
-    /// Checks the next record of the log, which may be corrupt.
+    /// Checks the next record of the log, which may be damaged.
     pub fn see(&mut self, record: &RecordRef<'_>) {
         if Origin::of(record) != Some(Origin::Journal) {
             return;
@@ -55,8 +55,7 @@ impl JournalCheck {
                 .gaps
                 .push(Gap::of_record(&range, GapCause::LaterRelease));
         };
-        // Each header has the offset of the previous journal record. If that is not the record last seen, one is
-        // missing. The header also has the offset of the newest snapshot, or -1.
+        // If the header's previous record is not the one last seen, a record is missing.
         self.gaps
             .extend(previous_offset.and_then(|last| header.gap_after(last)));
         self.snapshot_offset = Some(header.snapshot).filter(|start| *start >= 0);
@@ -64,7 +63,6 @@ impl JournalCheck {
         self.gaps.retain(|gap| gap.at >= header.snapshot);
     }
 
-    /// How many records the journal has.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.records
@@ -77,7 +75,7 @@ impl JournalCheck {
             .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
-        // Recovery may have truncated a corrupt journal record at the end of the log. That is a gap, unless the journal
+        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap, unless the journal
         // has records from that offset on again.
         let truncated = self
             .gap_file

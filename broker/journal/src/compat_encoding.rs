@@ -12,25 +12,20 @@ use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
 use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
 
-/// The reserved group whose offsets encode `QueueEnds`. In journal snapshots written by releases up to commit
-/// `5dcdc27`, the last change deletes this group's offsets again.
+/// The reserved group whose offsets encode `QueueEnds`. In the snapshots of some earlier releases, the last change
+/// deletes this group's offsets again.
 pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
-/// The reserved group whose `OffsetsDeleted` encodes a `LateStart`.
+/// Each of these groups encodes the change of its name in an `OffsetsDeleted`.
 const LATE_START_GROUP: &str = "minimq.lateStart";
-/// The reserved group whose `OffsetsDeleted` encodes a `DroppedTopic`.
 const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
-/// The reserved group whose `OffsetsDeleted` encodes a `Seek`.
 const SEEK_GROUP: &str = "minimq.seek";
-/// The reserved group whose `OffsetsDeleted` encodes `Jumps`.
 const JUMPS_GROUP: &str = "minimq.jumps";
-/// The reserved group whose `OffsetsDeleted` encodes a `Fork`.
 const FORK_GROUP: &str = "minimq.fork";
 /// Prefix of the filter name in a `FilterDeleted` that encodes an `ExpiryEdit`.
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
 /// Suffix of the topic name in a low watermark change that encodes `ArchiveEdit::Purged`.
 const PURGED_SUFFIX: &str = ".purged";
-/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` (archived messages are marked as lost)
-/// or `Regained` (that mark is removed).
+/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` or `Regained`.
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.

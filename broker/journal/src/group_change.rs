@@ -16,7 +16,7 @@ pub struct DroppedTopic {
 }
 
 impl DroppedTopic {
-    /// Encodes the entry for the journal as three lines: offset sum (empty for `None`), topic and group.
+    /// Three lines: offset sum (empty for `None`), topic and group.
     pub(crate) fn to_text(&self) -> String {
         let sum = self.offset_sum.map(|sum| sum.to_string());
         format!(
@@ -84,7 +84,7 @@ pub struct Seek {
 }
 
 impl Seek {
-    /// Encodes the change as four lines: whether it is pending, the queue ids, topic and group.
+    /// Four lines: whether it is pending, the queue ids, topic and group.
     pub(crate) fn to_text(&self) -> String {
         let ids = Vec::from_iter(self.queue_ids.iter().map(i32::to_string)).join(" ");
         format!("{}\n{ids}\n{}\n{}", self.is_pending, self.topic, self.group)
@@ -120,7 +120,7 @@ pub struct QueueJump {
 }
 
 impl Jumps {
-    /// Encodes the change as three lines: the jumps as `ID:FROM:TO`, topic and group.
+    /// Three lines: the jumps as `ID:FROM:TO`, topic and group.
     pub(crate) fn to_text(&self) -> String {
         let text_of = |jump: &QueueJump| format!("{}:{}:{}", jump.queue_id, jump.from, jump.to);
         let jumps = Vec::from_iter(self.queues.iter().map(text_of)).join(" ");

@@ -2,10 +2,8 @@
 //! `log::journal` writes and replays the records. `broker/store/README.md` describes the bytes. This crate's API is not
 //! stable.
 //!
-//! The *journal* is the chain of commit log records that hold the changes of the broker's metadata tables: topics,
-//! groups, offsets and so on. A *snapshot* is a series of such records with the content of all tables. A starting
-//! broker loads the newest snapshot, and applies the records after it. A *gap* is a part of the journal that it cannot
-//! apply, so that its tables may be wrong.
+//! A *snapshot* is a series of journal records with the content of all tables. A *gap* is a part of the journal that a
+//! starting broker cannot apply, so that its tables may be wrong.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -1,8 +1,7 @@
-//! The *origin* of a record that the broker has written itself.
+//! The origin of a record that the broker has written itself.
 //!
-//! Delayed, timed and transactional (half) messages wait in internal queues. When the broker delivers one, or moves it
-//! by copying it to the end of the log, the new record names the original. The commit log itself thus shows which
-//! messages are delivered and which transactions have ended, so none is processed twice after a crash or a failover.
+//! When the broker delivers a waiting message, or moves it by copying it to the end of the log, the new record names
+//! the original.
 //!
 //! The origin is stored as a negative number in the record's field `preparedTransactionOffset`. Unlike a property, that
 //! field cannot be set by a producer, and is not copied when a consumer republishes a message. Non-negative values keep
@@ -13,14 +12,12 @@ use minimq_protocol::name;
 
 use crate::change::Change;
 
-/// Bits for the delay level.
 const LEVEL_BITS: u32 = 16;
 
 /// Why the broker wrote a record. A transaction is identified by the queue offset of its first half message, even after
 /// that message has been copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A record of the journal.
     Journal,
     /// Delivers or moves the delayed message at this offset of a level's queue.
     Delayed { level: i32, offset: i64 },

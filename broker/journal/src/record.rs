@@ -10,7 +10,6 @@ const VERSION: u8 = 1;
 /// Bytes before the changes.
 pub const HEADER_LEN: usize = 18;
 
-/// What a record is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
     Changes = 0,
@@ -27,7 +26,7 @@ pub struct RecordHeader {
     pub kind: RecordKind,
     /// Log offset of the newest complete snapshot, or -1. An end record points to its own snapshot.
     pub snapshot: i64,
-    /// Log offset of the previous journal record, or -1. Lets a reader notice that it has missed a corrupt record.
+    /// Log offset of the previous journal record, or -1. Lets a reader notice that it has missed a damaged record.
     pub previous: i64,
 }
 
@@ -51,7 +50,7 @@ impl RecordHeader {
         })
     }
 
-    /// Splits a body into the header and the encoded changes. `None` if the record is corrupt, or of a later release.
+    /// Splits a body into the header and the encoded changes. `None` if the record is damaged, or of a later release.
     pub fn decode(mut body: &[u8]) -> Option<(Self, &[u8])> {
         body.try_get_u8()
             .ok()
@@ -71,7 +70,6 @@ impl RecordHeader {
     }
 }
 
-/// A whole record.
 #[derive(Debug)]
 pub struct Record {
     pub header: RecordHeader,
@@ -79,7 +77,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns `None` if the record is corrupt, or of a later release.
+    /// Returns `None` if the record is damaged, or of a later release.
     pub fn decode(body: &[u8]) -> Option<Self> {
         let (header, bytes) = RecordHeader::decode(body)?;
         Some(Self {
@@ -89,7 +87,7 @@ impl Record {
     }
 }
 
-/// Decodes all changes of a record. `None` if any is corrupt, or of a later release.
+/// Decodes all changes of a record. `None` if any is damaged, or of a later release.
 pub fn decode_changes(mut bytes: &[u8]) -> Option<Vec<Change>> {
     std::iter::from_fn(|| (!bytes.is_empty()).then(|| Change::decode(&mut bytes))).collect()
 }

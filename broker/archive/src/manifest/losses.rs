@@ -1,10 +1,9 @@
-//! The set of queue offsets whose messages are missing from a topic's archive (its long-term storage). Readers skip
-//! these offsets.
+//! The set of queue offsets whose messages are missing from a topic's archive. Readers skip these offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Maximum number of ranges. Further ones are discarded, so that the topic's manifest, which stores them, stays small.
+/// Further ranges are discarded, so that the topic's manifest, which stores them, stays small.
 const MAX_RANGES: usize = 5_000;
 
 /// Consecutive offsets of one queue.

@@ -1,5 +1,4 @@
-//! A topic's low watermark in the archive (long-term message storage): the point below which the topic's messages have
-//! expired or were purged, and are hidden from readers.
+//! A topic's low watermark, below which its messages are hidden from readers.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +16,11 @@ pub struct LowWatermark {
 
 impl LowWatermark {
     /// The lowest valid value of `below`, since 0 means "no low watermark". It hides no message, because commit log
-    /// offset 0 holds a metadata record of the broker.
+    /// offset 0 holds a record of the journal.
     pub const LOWEST: i64 = 1;
 
     /// Splits the low watermark into one or more parts with at most `max_queues` queues each, because the broker stores
-    /// it in metadata records of limited size. Every part has the same `below` and `before_ms`, so merging the parts
+    /// it in journal records of limited size. Every part has the same `below` and `before_ms`, so merging the parts
     /// with `raise` gives the original.
     #[must_use]
     pub fn split(&self, max_queues: usize) -> Vec<Self> {

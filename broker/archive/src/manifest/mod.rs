@@ -1,6 +1,4 @@
-//! A topic's manifest in the archive, the broker's long-term storage. It is a small text object, stored beside the
-//! topic's segments (the objects that hold its messages), with the topic's settings, low watermark and lost offsets. A
-//! "log offset" is an offset in the broker's commit log. `README.md` has the format.
+//! A topic's manifest. `README.md` has the format.
 
 mod losses;
 mod low_watermark;
@@ -17,7 +15,7 @@ pub use self::losses::{Losses, QueueRange};
 pub use self::low_watermark::LowWatermark;
 use crate::segment::Segment;
 
-/// Suffix of a manifest's name. It cannot clash with a topic's folder, because topic names have no dot.
+/// A manifest's name cannot clash with a topic's folder, because topic names have no dot.
 const NAME_SUFFIX: &str = ".topic";
 const HEADER_LINE: &str = "mini-MQ topic 1\n";
 
@@ -124,7 +122,7 @@ impl TopicManifest {
         Ok(format!("{text}sum {checksum}\n"))
     }
 
-    /// Parses an encoded manifest. Returns `None` if it is corrupt.
+    /// Parses an encoded manifest. Returns `None` if it is damaged.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         fn parse_pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {

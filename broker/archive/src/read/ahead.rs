@@ -1,6 +1,5 @@
-//! Read-ahead for consumers that read the archive (old messages in object storage) sequentially. A topic is stored
-//! as *segments*, objects that each have an index and *blocks* (compressed runs of one queue's records). The read-ahead
-//! distance grows as a consumer moves from block to block, so reading a single message prefetches little.
+//! Read-ahead for consumers that read the archive sequentially. The distance grows as a consumer moves from block to
+//! block, so reading a single message prefetches little.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -14,11 +13,8 @@ use crate::segment::{BLOCK_LENGTH, BlockInfo};
 
 /// Maximum read-ahead distance, in bytes of records. At 30 ms per request, it allows 200 MB/s in one queue.
 const MAX_DISTANCE: usize = 6 << 20;
-/// The distance grows by this factor with each block.
 const GROWTH_FACTOR: usize = 4;
-/// Maximum number of blocks fetched with one request.
 const BLOCKS_PER_REQUEST: usize = 4;
-/// Reading ahead looks at no more segments than this.
 const MAX_SEGMENTS: usize = 16;
 /// A consumer that has not read for this long gives up its share of the cache.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +22,6 @@ const MAX_STREAMS: usize = 1024;
 
 /// The state of one sequential reader of a queue.
 struct Stream {
-    /// The length of the block that is being read.
     block_length: usize,
     /// How many bytes of records to prefetch after the current block.
     distance: usize,
@@ -55,7 +50,7 @@ impl Streams {
         (bytes > cache_bytes / 2).then_some(self.0.len())
     }
 
-    /// Records a read of a block. Returns the stream's key and distance, if there is something to prefetch.
+    /// Returns the stream's key and distance, if there is something to prefetch.
     fn record_read(
         &mut self,
         topic: &str,
@@ -109,7 +104,7 @@ impl Reader {
             .lock()
             .count_if_cache_is_tight(self.loader.cache_bytes())
         {
-            // Also keep downloaded blocks in a temporary file, so that an evicted block needs no second download.
+            // An evicted block then needs no second download.
             self.loader.activate_spill(stream_count);
         }
         let remaining_segments = Topic {

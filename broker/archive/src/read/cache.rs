@@ -1,6 +1,4 @@
-//! A size-limited LRU cache for data downloaded from the archive, the long-term message storage. It caches *parts* of
-//! the archive's objects (*segments*): indexes, pages of key tables, or blocks of records. Concurrent readers of the
-//! same part share a single load.
+//! A size-limited LRU cache for parts of segments. Concurrent readers of the same part share a single load.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -23,7 +21,6 @@ pub(super) type Key = (u64, usize);
 
 type LoadResult<T> = Result<Arc<T>, Arc<io::Error>>;
 
-/// A part that is loaded, or will be.
 pub(super) enum Part<T> {
     Loaded(LoadResult<T>),
     Loading(Shared<oneshot::Receiver<LoadResult<T>>>),
@@ -115,8 +112,7 @@ impl<T> Cache<T> {
         self.state.lock().find(key)
     }
 
-    /// Looks up a part. If it is neither cached nor loading, also returns a `Claim`, which obliges the caller to load
-    /// it.
+    /// Also returns a `Claim` if the part is neither cached nor loading.
     pub(super) fn find_or_claim(self: &Arc<Self>, key: Key) -> (Part<T>, Option<Claim<T>>) {
         let mut state = self.state.lock();
         if let Some(part) = state.find(key) {

@@ -1,12 +1,9 @@
-//! Finds out why the archive (tiered storage) has no message at a queue offset.
+//! Finds out why the archive has no message at a queue offset. The message either lies in a gap that no segment covers,
+//! or within a segment that omitted it as damaged.
 //!
-//! A topic is archived as a list of segments, each covering a range of the commit log. A missing message either lies in
-//! a gap that no segment covers, or lies within a segment that omitted it as corrupt.
-//!
-//! A segment's index records where each queue has ended so far, even a queue without messages in that segment. For
-//! example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C, which
-//! starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap is
-//! after A.
+//! For example, segment A has a queue's offsets 0..10, B has none, and C has 15..20. For offset 12, `gap_at` finds C,
+//! which starts too late. The index of its predecessor B says that the queue ended at 10. Offset 9 is in A, so the gap
+//! is after A.
 
 use std::io;
 
@@ -30,8 +27,7 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
-        // `first_ending_after` returns the position in the list and the index of the first segment (from number 0 on)
-        // in which the queue ends after `offset`. Only that segment can cover the offset.
+        // Only the first segment in which the queue ends after `offset` can cover the offset.
         let next_segment = match self.first_ending_after(topic, 0, queue_id, offset).await? {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
                 return Ok(None);
@@ -42,8 +38,6 @@ impl Reader {
         let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
-        // Get the queue's last offset before the gap from the previous segment's index, then find the segment that
-        // holds that message.
         let last_before_gap = self
             .loader
             .open(topic.name, previous)

@@ -1,10 +1,7 @@
-//! Downloads and caches parts of archive *segments*, the objects in which old messages are stored. A segment has three
-//! kinds of *part*: compressed blocks of records, pages of a table for lookups by message key, and one index that
-//! locates the others.
+//! Downloads and caches parts of segments.
 //!
-//! A `Part` is a cached value, or one that is still loading. The first caller to miss the cache also gets a *claim*,
-//! which obliges it to load the value for all waiters. The number of concurrent storage requests is limited. Each runs
-//! as its own task, so it completes even if its reader has given up.
+//! The number of concurrent storage requests is limited. Each runs as its own task, so it completes even if its reader
+//! has given up.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -28,7 +25,6 @@ use crate::segment::keys::Page;
 use crate::segment::{Block, Index, Segment};
 use crate::storage::Storage;
 
-/// Maximum number of concurrent storage requests.
 const MAX_RUNNING: usize = 32;
 /// Read-ahead stops at this many outstanding requests, which leaves permits for readers that are waiting.
 const MAX_RUNNING_AHEAD: usize = 24;
@@ -41,7 +37,6 @@ const MAX_SUSPECT_SEGMENTS: usize = 4096;
 /// Maximum number of requests that are running or queued.
 const MAX_OUTSTANDING: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// A failure is reported for this long.
 const FAILURE_REPORT_TIME: Duration = Duration::from_secs(60);
 const INDEX_CACHE_BYTES: usize = 8 << 20;
 const PAGE_CACHE_BYTES: usize = 2 << 20;
@@ -51,7 +46,7 @@ const PAGE_CACHE_BYTES: usize = 2 << 20;
 pub struct ReaderStats {
     /// Completed storage requests.
     pub requests: u64,
-    /// Requests that failed or returned corrupt bytes.
+    /// Requests that failed or returned damaged bytes.
     pub failures: u64,
     /// Bytes returned by successful requests.
     pub read_bytes: u64,
@@ -62,7 +57,6 @@ pub struct ReaderStats {
 /// The result of a request, with one inner result for each requested part.
 type Loaded<T> = io::Result<Vec<io::Result<T>>>;
 
-/// A segment with its index.
 #[derive(Clone)]
 pub(super) struct OpenSegment {
     id: u64,
@@ -84,7 +78,6 @@ pub(super) struct Loader {
     indexes: Arc<Cache<Index>>,
     pages: Arc<Cache<Page>>,
     blocks: Arc<Cache<Block>>,
-    /// A temporary file that takes downloaded blocks when the block cache is too small.
     spill: Option<Arc<Spill>>,
     /// One permit for each request that is running or queued.
     outstanding: Arc<Semaphore>,
@@ -93,7 +86,6 @@ pub(super) struct Loader {
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
     /// The segments whose index has failed or stalled, and has not been read since.
     suspect_segments: Mutex<HashSet<u64>>,
-    /// Detects blocks that are evicted and downloaded again while a consumer is still reading them.
     thrashing: Mutex<ThrashingDetector>,
     stats: Mutex<ReaderStats>,
     last_failure: Mutex<Option<Failure>>,
@@ -143,7 +135,6 @@ impl Loader {
         self.blocks.capacity
     }
 
-    /// Starts keeping downloaded blocks in the spill file, sized for `streams` sequential readers.
     pub(super) fn activate_spill(&self, streams: usize) {
         if let Some(spill) = &self.spill {
             if !spill.is_active() {
@@ -161,14 +152,13 @@ impl Loader {
         MAX_OUTSTANDING - self.outstanding.available_permits() < MAX_RUNNING_AHEAD
     }
 
-    /// Returns a segment with its index, which is downloaded unless it is cached.
     pub(super) async fn open(
         self: &Arc<Self>,
         topic: &str,
         segment: &Segment,
     ) -> io::Result<OpenSegment> {
         let id = self.id_hasher.hash_one((topic, segment));
-        // The cache key is (segment id, part number). A segment has only one index, so the number is 0.
+        // A segment has only one index, so the part's number is 0.
         let (part, claim) = self.indexes.find_or_claim((id, 0));
         if let Some(claim) = claim {
             let storage = self.storage.clone();
@@ -304,8 +294,7 @@ impl Loader {
         part
     }
 
-    /// Downloads consecutive blocks with one request, starting at block number `first`. There is one claim for each
-    /// block.
+    /// There is one claim for each block, from number `first` on.
     fn download(self: &Arc<Self>, opened: &OpenSegment, first: usize, claims: Vec<Claim<Block>>) {
         let numbers = first..first + claims.len();
         let id = opened.id;
@@ -422,7 +411,7 @@ impl Loader {
         stats.read_bytes += length;
         self.suspect_segments.lock().remove(&segment_id);
         // This request has succeeded. Clear the reported failure if that disproves it:
-        // - Corruption is kept, since it may be in a block that this request did not read.
+        // - Damage is kept, since it may be in a block that this request did not read.
         // - A missing or forbidden object is cleared only by a success in the same segment.
         // - Any other error is taken as an outage, which any success ends.
         failure.take_if(|failure| match failure.error.kind() {

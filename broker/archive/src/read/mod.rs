@@ -1,6 +1,7 @@
-//! The archive's `Reader`, which finds messages by queue offset. A topic is archived as segments: objects that each
-//! cover a range of the commit log, and hold compressed blocks of records and an index. A lookup is a binary search
-//! over the segments' indexes.
+//! The archive's `Reader`, which finds messages by queue offset, with a binary search over the segments' indexes.
+//!
+//! A *part* is what is downloaded and cached as a unit: a segment's index, a page or a block. If the cache cannot hold
+//! the current blocks of all consumers, they *spill* into a temporary file.
 
 mod ahead;
 mod cache;
@@ -42,7 +43,6 @@ pub struct Topic<'a> {
 #[derive(Clone)]
 pub struct Reader {
     loader: Arc<Loader>,
-    /// The read-ahead state of the consumers that read sequentially.
     streams: Arc<Mutex<Streams>>,
 }
 
@@ -155,8 +155,7 @@ impl Reader {
     }
 
     /// Binary-searches the segments from index `low` on for the first in which a queue ends after `offset`, and returns
-    /// it with its position in the list. Each segment stores the end offsets of all queues, even of those without a
-    /// record in it. Unreadable segments are bypassed, unless they may contain the offset.
+    /// it with its position in the list. Unreadable segments are bypassed, unless they may contain the offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -215,7 +214,7 @@ impl Reader {
     }
 }
 
-/// Whether an error means that one object is missing or corrupt, rather than that the storage is failing.
+/// Whether an error means that one object is missing or damaged, rather than that the storage is failing.
 #[must_use]
 pub fn is_missing_or_corrupt(error: &io::Error) -> bool {
     matches!(

@@ -1,7 +1,5 @@
-//! Searches a topic's archived messages by store time, by commit log offset and by key. The messages are stored in
-//! segments (objects), each made of blocks of one queue's records. A segment's index gives each block's times and
-//! offsets, and its paged key table maps key hashes to blocks. They narrow the search to the few blocks that must be
-//! downloaded.
+//! Searches a topic's archived messages by store time, by commit log offset and by key. Indexes and key tables narrow
+//! the search to the few blocks that must be downloaded.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,11 +14,10 @@ use super::{Reader, Topic};
 use crate::segment::Segment;
 use crate::segment::keys::{hash_of_key, hash_of_log_offset, keys_of, page_of};
 
-/// Maximum number of concurrent requests of a search by key.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
-/// A search by key looks at no more segments than this. Each costs two requests.
+/// Each segment costs two requests.
 const MAX_SEARCHED_SEGMENTS: usize = 1024;
-/// A search by key ends when it has found this many bytes, which fill a response.
+/// This many bytes fill a response.
 const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// What a search by key asks for.
@@ -139,7 +136,6 @@ impl Reader {
                 .map(|block| block.record_at(log_offset))
             {
                 Some(Some(record)) => return Ok(Some(record)),
-                // The block is cached, and does not contain the record.
                 Some(None) => {}
                 None => uncached.push(number),
             }

@@ -1,7 +1,6 @@
-//! A temporary local file that caches compressed blocks of messages downloaded from the archive (long-term storage).
-//! Each queue that is being read needs its current block for many pulls. If the memory cache cannot hold all those
-//! blocks, they spill into this file instead of being downloaded for each pull. The file is a ring of fixed-size slots,
-//! and a block's checksum reveals whether its slot was overwritten during a read.
+//! A temporary local file that caches compressed blocks downloaded from the archive. Each queue that is being read
+//! needs its current block for many pulls, and would otherwise download it for each. The file is a ring of fixed-size
+//! slots, and a block's checksum reveals whether its slot was overwritten during a read.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -108,8 +107,7 @@ impl Spill {
         }
     }
 
-    /// Writes a block to the ring's next slot, evicting that slot's block. Returns `None` if spilling is inactive, the
-    /// size limit allows no slot, or the write fails.
+    /// Returns `None` if spilling is inactive, the size limit allows no slot, or the write fails.
     fn try_put(&self, key: Key, compressed: &[u8]) -> Option<()> {
         let max_slots = (self.space.max_bytes)() as usize / SLOT_LENGTH;
         let slot = self.with_ring(|ring| {

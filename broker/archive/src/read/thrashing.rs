@@ -1,5 +1,5 @@
-//! Detects thrashing of the cache for blocks of messages that are downloaded from the archive (tiered storage): blocks
-//! are evicted while consumers are still reading them, so each pull downloads its block again.
+//! Detects thrashing of the block cache: blocks are evicted while consumers are still reading them, so each pull
+//! downloads its block again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,7 +23,6 @@ pub(super) struct ThrashingDetector {
 }
 
 impl ThrashingDetector {
-    /// Records a cache miss of a consumer that reads `block` at this queue offset.
     pub(super) fn record_miss(&mut self, block: Key, offset: i64) {
         let now = Instant::now();
         if self.period_start.is_none_or(|start| now - start >= PERIOD)
@@ -48,8 +47,7 @@ impl ThrashingDetector {
         }
     }
 
-    /// Discards the recorded misses. Called when the cache begins to keep blocks on the local disk too, which soon ends
-    /// the repeated downloads.
+    /// Called when blocks begin to spill, which soon ends the repeated downloads.
     pub(super) fn forget_misses(&mut self) {
         self.last_miss_offsets.clear();
     }

@@ -1,6 +1,4 @@
-//! Verifies and decompresses a block, and looks up its records. The archive stores old messages in objects
-//! called *segments*. A segment consists of compressed *blocks*, each with consecutive records of one queue, and an
-//! index with a `BlockInfo` for each block.
+//! Verifies and decompresses a block, and looks up its records.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -28,7 +26,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// Decompresses a block and verifies it against its index entry. The error describes the corruption.
+    /// Decompresses a block and verifies it against its index entry. The error describes the damage.
     pub(crate) fn decompress(info: &BlockInfo, compressed: &[u8]) -> Result<Self, String> {
         let corrupt = |how| {
             format!(
@@ -77,7 +75,7 @@ impl Block {
     }
 }
 
-/// Lists the records of a decompressed block. Returns `None` if one is malformed, or if they do not match `info`.
+/// `None` if a record is malformed, or if they do not match `info`.
 fn parse_entries(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity(records.len().min(info.count as usize));
     let mut start = 0;

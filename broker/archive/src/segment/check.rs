@@ -1,9 +1,5 @@
-//! Uncached operations on one archive segment: describing it from its index, verifying its checksums, and copying a
-//! prefix of it.
-//!
-//! A segment is an object in long-term storage with one topic's records from a range of the commit log. It has a format
-//! signature, compressed *blocks* of records, *pages* for lookups by key, an index of the blocks and pages, and a
-//! trailer with the index's length.
+//! Uncached operations on one segment: describing it from its index, verifying its checksums, and copying a prefix of
+//! it.
 
 use std::io;
 use std::ops::Range;
@@ -15,7 +11,6 @@ use super::keys::Page;
 use super::{Block, SIGNATURE_LENGTH, Segment, SegmentWriter, signature};
 use crate::storage::{Object, Storage};
 
-/// Bytes read with one request.
 const CHUNK_LENGTH: u64 = 4 << 20;
 
 /// A segment's metadata, as read from its own index.
@@ -106,8 +101,7 @@ pub async fn copy_prefix(
             }
         }
     }
-    // The index stores an end offset for every queue. For a queue with no record in the copy, that is the queue's start
-    // offset in the original.
+    // A queue with no record in the copy ends at its start offset in the original.
     let starts = original
         .queues
         .iter()

@@ -1,9 +1,4 @@
-//! Encodes, parses and validates the index of an archive segment, an object in long-term storage that holds messages of
-//! one topic.
-//!
-//! A segment consists of a signature, blocks (compressed records of one queue), the pages of a key table (for lookups
-//! by message key), the index, and a fixed-size trailer. The index locates the blocks and pages, and has the end offset
-//! of each queue.
+//! Encodes, parses and validates the index of a segment.
 
 use std::io;
 use std::ops::Range;
@@ -16,12 +11,11 @@ use crate::storage::Storage;
 
 /// Checksum, length of the index, magic and version.
 const TRAILER_LENGTH: usize = 16;
-/// Enough for a million blocks. Limits how much is read if the trailer is corrupt.
+/// Enough for a million blocks. Limits how much is read if the trailer is damaged.
 const MAX_INDEX_LENGTH: u32 = 80 << 20;
 /// The flag of a block whose keys are not in the key table.
 const FLAG_KEYS_OMITTED: u8 = 1;
 
-/// The index entry of one block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockInfo {
     pub(crate) queue_id: i32,
@@ -131,7 +125,6 @@ impl Index {
         first.is_some_and(|block| block.first_offset <= offset)
     }
 
-    /// The lowest and the highest store time.
     pub(super) fn time_range(&self) -> (i64, i64) {
         let first = self.blocks.iter().map(|block| block.first_ms).min();
         let last = self.blocks.iter().map(|block| block.last_ms).max();
@@ -244,13 +237,11 @@ pub(super) struct Trailer {
 }
 
 impl Trailer {
-    /// Reads the trailer of an object that is `length` bytes long.
     pub(super) async fn read(storage: &Storage, name: &str, length: u64) -> io::Result<Self> {
         let start = length.saturating_sub(TRAILER_LENGTH as u64);
         Self::parse(storage, name, &storage.read(name, start..length).await?)
     }
 
-    /// Parses the trailer at the end of `bytes`.
     fn parse(storage: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
         let missing = || storage.corruption_error(name, "it does not end as a segment does");
         let mut bytes = bytes

@@ -1,6 +1,4 @@
-//! The key table of an archive segment (an object with a topic's archived messages, in blocks of records). It maps the
-//! hash of a message key or of a commit log offset to the blocks that may contain the message. The table is split into
-//! pages by hash, so a lookup reads only one page.
+//! The key table of a segment.
 
 use std::ops::Range;
 
@@ -38,7 +36,6 @@ pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a
     unique.into_iter().chain(words)
 }
 
-/// The number of the page that holds a hash.
 pub(crate) fn page_of(hash: u32, page_count: usize) -> usize {
     ((u64::from(hash) * page_count as u64) >> 32) as usize
 }
@@ -84,7 +81,6 @@ fn pack_entry(hash: u32, block: usize) -> u64 {
     (u64::from(hash) << 32) | block as u64
 }
 
-/// A table that is being written.
 #[derive(Default)]
 pub(super) struct KeyTable(Vec<u64>);
 

@@ -1,9 +1,4 @@
-//! A *segment* is an immutable object in the archive (long-term message storage) with the records of one topic from a
-//! range of the commit log. This file defines a segment's metadata and its object name.
-//!
-//! A segment consists of compressed blocks of records (`block`), a table for lookups by message key (`keys`), and an
-//! index of the blocks (`index`), followed by a trailer. `writer` encodes a segment, `check` verifies or copies one,
-//! and `scan` reads all messages of an archive. The crate's `README.md` has the byte format.
+//! A segment's metadata and its object name. The crate's `README.md` has the byte format.
 
 mod block;
 mod check;

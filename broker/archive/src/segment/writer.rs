@@ -1,6 +1,4 @@
-//! Encodes a segment: one object of the archive (long-term storage), with one topic's records from a range of the
-//! commit log. It consists of a file signature, LZ4-compressed blocks that each hold records of one queue, a key table
-//! that maps hashes of message keys to blocks, and the index of the blocks.
+//! Encodes a segment.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +26,6 @@ pub struct SegmentWriter {
     open_block: Option<BlockInfo>,
     block_records: Vec<u8>,
     block_key_hashes: Vec<u32>,
-    /// Reusable buffer for compressing a block.
     scratch: Vec<u8>,
     /// Encoded output that `take` has not returned yet.
     out: Vec<u8>,
@@ -92,7 +89,6 @@ impl SegmentWriter {
         open_block.last_ms = open_block.last_ms.max(stored_ms);
         open_block.count += 1;
         self.block_records.extend_from_slice(record.raw());
-        // The log offset is indexed like a key, so that the record can also be looked up by it.
         self.block_key_hashes
             .push(hash_of_log_offset(record.physical_offset()));
         self.block_key_hashes

@@ -30,7 +30,7 @@ pub fn create(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a folder durably. Fails if its parent is missing.
+/// Creates a folder durably, but not its parent.
 fn create_subfolder(folder: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -62,7 +62,6 @@ fn sync_parent_folder(path: &Path) -> io::Result<()> {
     File::open(parent_folder(path))?.sync_all()
 }
 
-/// A file that is being written at `temporary`, and moves to `path` when it is finished.
 struct TemporaryFile {
     path: PathBuf,
     temporary: PathBuf,

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use super::{Object, Page, PageRequest};
 
-/// Lists one page. The page token is the last name of the previous page.
+/// The page token is the last name of the previous page.
 pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let mut walk = Walk {
         root,
@@ -33,7 +33,6 @@ struct Walk<'a> {
     root: &'a Path,
     after: &'a str,
     max_names: usize,
-    /// The lowest names found so far.
     names: BTreeSet<String>,
     /// The real paths of the folders that are being visited. A link to one of them is a loop.
     ancestors: Vec<PathBuf>,
@@ -65,7 +64,6 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether a name with this prefix can belong on the page.
     fn may_be_on_page(&self, prefix: &str) -> bool {
         (prefix > self.after || self.after.starts_with(prefix))
             && self

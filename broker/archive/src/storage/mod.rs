@@ -41,11 +41,10 @@ pub const MISSING_BUCKET: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
 type IoFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
 
-/// A storage backend. It must return the error kind `NotFound` only for a missing object.
+/// A backend must return the error kind `NotFound` only for a missing object.
 trait Backend: Send + Sync {
-    /// Reads a byte range. Returns fewer bytes if the object ends before the range does.
+    /// Returns fewer bytes if the object ends before the range does.
     fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes>;
-    /// Reads a whole object, but only if its length is within `lengths`.
     fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup>;
     fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()>;
     fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>>;
@@ -72,7 +71,6 @@ trait Backend: Send + Sync {
 struct PageRequest {
     /// Empty, or ends with a slash.
     folder: String,
-    /// The continuation token from the previous page's `next`.
     token: Option<String>,
     /// The page size. S3 may return fewer, as it has a limit of its own.
     max_objects: usize,
@@ -90,7 +88,6 @@ trait MultipartUpload: Send + Sync {
     fn finish(&mut self) -> IoFuture<'_, ()>;
 }
 
-/// What a write does if an object of that name already exists.
 #[derive(Clone, PartialEq, Eq)]
 enum IfExists {
     Replace,

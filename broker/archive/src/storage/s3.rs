@@ -1,6 +1,4 @@
-//! The S3 backend for message archives and backups: reads, conditional writes, multipart uploads and listings.
-//! `Purpose` tells whether a broker uses it for its archive, or a command-line tool does. Only a tool's requests are
-//! retried here.
+//! The S3 backend. Only the requests of a command-line tool are retried here.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -62,7 +60,6 @@ impl Bucket {
         })
     }
 
-    /// Runs a request for the object `name` on the storage's own threads, retrying with exponential backoff.
     async fn request<T, F>(
         &self,
         name: String,

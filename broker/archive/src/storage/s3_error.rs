@@ -21,7 +21,6 @@ const MIN_REDACTED_LENGTH: usize = 8;
 const CHECK_SETTINGS: &str = "Check the bucket, and AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; an endpoint \
     without TLS needs AWS_ALLOW_HTTP=true, one with an authority of its own SSL_CERT_FILE, and a slow link a longer AWS_TIMEOUT";
 
-/// An answer with which S3 refuses a request.
 struct Refusal {
     status: u16,
     code: String,
@@ -76,7 +75,6 @@ fn required_permissions_text(purpose: Purpose) -> &'static str {
     }
 }
 
-/// Converts a client error to an `io::Error` that states the cause and the remedy.
 pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Error {
     let refusal = Refusal::parse(error);
     let kind = match (error, refusal.as_ref().map(|refusal| refusal.status)) {
@@ -126,7 +124,6 @@ fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'stat
     std::iter::successors(std::error::Error::source(error), |&cause| cause.source())
 }
 
-/// Whether the connection has failed.
 pub(super) fn is_connection_error(error: &Error) -> bool {
     causes(error).any(<dyn std::error::Error>::is::<HttpError>)
 }
@@ -135,7 +132,6 @@ pub(super) fn status(error: &Error) -> Option<u16> {
     Refusal::parse(error).map(|refusal| refusal.status)
 }
 
-/// Whether S3 asks to try again later.
 pub(super) fn is_busy(error: &Error) -> bool {
     status(error).is_some_and(|status| RETRYABLE_STATUSES.contains(&status))
 }

@@ -1,5 +1,4 @@
-//! An in-memory object store that fails and stalls on demand. Tests and the broker's simulation use it as the backend
-//! of the archive, the broker's long-term message storage.
+//! An in-memory object store that fails and stalls on demand, for tests and the broker's simulation.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -152,7 +151,6 @@ impl Simulated {
         }
     }
 
-    /// Writes the object, or deletes it if `bytes` is `None`.
     async fn write_or_delete(
         &self,
         name: String,

@@ -1,6 +1,6 @@
-//! A dedicated tokio runtime for the I/O of the archive (tiered storage of messages in S3 or a folder). Signing S3
-//! requests and decompressing blocks take milliseconds, and a network file system can hang forever. Such work must not
-//! occupy the threads on which the broker handles sends and writes its metadata.
+//! A dedicated tokio runtime for the I/O of the archive. Signing S3 requests and decompressing blocks take
+//! milliseconds, and a network file system can hang forever. Such work must not occupy the threads on which the broker
+//! handles sends and writes its metadata.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Maximum number of concurrent blocking file system calls.
 const MAX_BLOCKING_CALLS: usize = 8;
 
 pub(super) struct ArchiveRuntime {
@@ -31,7 +30,6 @@ impl Default for ArchiveRuntime {
 }
 
 impl ArchiveRuntime {
-    /// Returns a handle to the runtime, starting the runtime if necessary.
     pub(super) fn handle(&self) -> io::Result<Handle> {
         let mut runtime = self.runtime.lock();
         if let Some(runtime) = &*runtime {
@@ -47,7 +45,7 @@ impl ArchiveRuntime {
         Ok(runtime.insert(started).handle().clone())
     }
 
-    /// Runs `work` on this runtime. Dropping the returned future aborts the work.
+    /// Dropping the returned future aborts the work.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

@@ -1,7 +1,5 @@
-//! Merges the archive segments of one topic for a scan, so that the visitor gets each message once. A segment is a
-//! stored object with the topic's messages from the commit log offsets `from..to`. It consists of blocks, each with
-//! records of one queue, and an index of those blocks. The merge advances through the log offsets, keeping open the
-//! segments that cover the current one.
+//! Merges the segments of one topic for a scan, so that the visitor gets each message once. The merge advances through
+//! the log offsets, keeping open the segments that cover the current one.
 //!
 //! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker
 //! and its original both kept running, and then have different records at the same offsets. So only byte-identical
@@ -18,14 +16,11 @@ use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
-    /// Cursors over the segments that cover `position`.
     sources: Vec<SegmentCursor>,
     /// The messages below this log offset are gone for good.
     start: i64,
     /// The messages below this log offset have been visited.
     position: i64,
-    /// Counts messages and reports missing offsets. It also holds the visitor and the topic's manifest (its metadata
-    /// object).
     tally: Tally<'v, V>,
 }
 
@@ -167,7 +162,6 @@ impl<'v, V: Visitor> Merge<'v, V> {
     }
 }
 
-/// Whether a block's queue offsets are consecutive, and all its records lie in `log_range`.
 fn is_contiguous_within(block: &BlockInfo, log_range: &Range<i64>) -> bool {
     i64::from(block.count) == block.end_offset - block.first_offset
         && log_range.contains(&block.first_log_offset)

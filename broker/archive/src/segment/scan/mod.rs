@@ -1,13 +1,5 @@
-//! Scans all messages of an archive (long-term storage in S3 or a folder) from its objects alone, without asking a
-//! broker. The objects are *segments*, each with a topic's messages from a range of the commit log, in blocks with an
-//! index; and one *manifest* for each topic, which says which messages were purged. Memory use does not grow with the
+//! Scans all messages of an archive from its objects alone, without asking a broker. Memory use does not grow with the
 //! number of segments.
-//!
-//! | module | what |
-//! |---|---|
-//! | `merge` | passes on each message of a topic once, although segments overlap |
-//! | `source` | the records of one segment |
-//! | `tally` | counts messages, and finds the holes between them |
 
 mod merge;
 mod source;
@@ -31,7 +23,7 @@ use crate::storage::{Object, Storage};
 /// Maximum number of segment indexes that are read concurrently.
 const MAX_OPENING: usize = 8;
 
-/// The folder with one topic's segments from one broker set (a master and its slaves).
+/// The folder with one topic's segments from one broker set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicFolder {
     /// The broker set's folder, relative to the storage's root. Empty if it is the root.
@@ -57,7 +49,7 @@ impl TopicFolder {
         }
     }
 
-    /// Reads the topic's manifest. Returns the default manifest if there is none.
+    /// Returns the default manifest if there is none.
     async fn read_manifest(&self, root: &Storage) -> io::Result<TopicManifest> {
         let storage = self.storage_of_set(root);
         let name = TopicManifest::name(&self.topic);
@@ -104,7 +96,7 @@ pub enum Fault {
         /// The missing offsets, never empty.
         offsets: Range<i64>,
     },
-    /// An object or one of its blocks is corrupt, or cannot be read.
+    /// An object or one of its blocks is damaged, or cannot be read.
     Unreadable(io::Error),
 }
 
@@ -115,7 +107,7 @@ pub trait Visitor {
     fn wants(&self, stored_ms: RangeInclusive<i64>) -> bool;
     /// Called for each wanted message, in order within each queue. An error ends the scan.
     fn message(&mut self, folder: &TopicFolder, record: Bytes) -> io::Result<()>;
-    /// Called when data is missing or corrupt.
+    /// Called when data is missing or damaged.
     fn fault(&mut self, folder: &TopicFolder, fault: Fault);
     /// Reports progress: a segment of this length has been scanned.
     fn advance(&mut self, bytes: u64);

@@ -1,5 +1,4 @@
-//! A cursor over the records of one archive segment: a stored object with one topic's records from a range of the
-//! commit log, in compressed blocks. The cursor reads one queue at a time, and keeps one decompressed block in memory.
+//! A cursor over the records of one segment. It reads one queue at a time, and keeps one decompressed block in memory.
 //!
 //! Segments may overlap, so a scan merges several cursors. It calls `select` on each, and then repeats:
 //!
@@ -24,7 +23,6 @@ pub(super) struct SegmentCursor {
     pub(super) segment: Segment,
     pub(super) index: Index,
     chunks: ChunkReader,
-    /// The commit log range chosen by `select`.
     log_range: Range<i64>,
     /// The positions in `index.blocks` of the selected blocks that are not loaded yet.
     unread_blocks: Range<usize>,
@@ -54,7 +52,6 @@ impl SegmentCursor {
         })
     }
 
-    /// Positions the cursor on the records of a queue in a range of the commit log.
     pub(super) fn select(&mut self, queue_id: i32, log_range: Range<i64>) {
         let queue_blocks = self.index.blocks_from(queue_id, 0);
         let blocks = &self.index.blocks[queue_blocks.clone()];

@@ -1,8 +1,5 @@
 //! Counts a topic's messages during a scan of the archive, and reports holes: queue offsets that should be archived but
 //! are in no segment.
-//!
-//! The archive is a broker's long-term storage. Each topic has a folder with *segments* (objects that hold a range of
-//! its messages), and a *manifest* that records which queue offsets were archived.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,12 +44,10 @@ pub(super) struct OffsetRun {
     pub(super) is_in_overlap: bool,
 }
 
-/// The running totals of one topic's scan. Progress and faults are reported to `visitor`.
 pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
     pub(super) manifest: TopicManifest,
-    /// The next expected offset of each queue.
     next_offsets: BTreeMap<i32, i64>,
     connection_failures: u32,
 }
@@ -108,7 +103,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
         })
     }
 
-    /// Counts a finished segment. `ends` has each queue's next offset after that segment.
+    /// `ends` has each queue's next offset after that segment.
     pub(super) fn end_segment(&mut self, segment: &Segment, ends: &[(i32, i64)]) {
         for &(queue_id, end) in ends {
             self.skip_to(queue_id, end);
