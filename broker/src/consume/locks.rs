@@ -1,6 +1,5 @@
-//! Locks on queues for ordered consumption (`RebalanceLockManager` of RocketMQ 4.9.8). The journal, the broker's
-//! replicated metadata log, records who holds a lock; renewals are kept only in memory. A lock that is not renewed for
-//! 60 s may be taken over.
+//! Locks on queues for ordered consumption (`RebalanceLockManager` of RocketMQ 4.9.8). The journal records who holds a
+//! lock; renewals are kept only in memory. A lock that is not renewed for 60 s may be taken over.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,7 +28,6 @@ pub(crate) enum Takeover {
     },
 }
 
-/// Grants and frees locks on queues.
 pub(crate) struct Locking {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
@@ -58,7 +56,6 @@ impl Locking {
             Takeover::AfterExpiry => false,
             Takeover::FromFormerMembers { members } => !members.contains(holder),
         };
-        // The requested queues that the client does not hold yet, and may take.
         let mut newly_locked = self
             .locks
             .lockable_by(group, client, &body.mq_set, at_ms, has_left);
@@ -107,7 +104,7 @@ impl Locking {
         queue.broker_name == self.identity.name && (0..queues).contains(&queue.queue_id)
     }
 
-    /// Removes from `queues` those whose locks would exceed the limit. Returns a refusal if it removed any.
+    /// Removes the queues whose locks would exceed the limit, and returns a refusal if there were any.
     fn truncate_to_limit(&self, group: &str, queues: &mut Vec<MessageQueue>) -> Option<Refusal> {
         let limit = self.config.get().max_queue_locks;
         let limit_for_unknown = limit.div_ceil(UNKNOWN_QUEUE_DIVISOR);

@@ -1,9 +1,5 @@
-//! Applies an operator's server-side filter to messages before a consumer group gets them. An *attachment* binds a
-//! filter (a WebAssembly module or an expression) to a group and a topic. A filter server, a separate process, returns
-//! a *verdict* for each message: keep or drop. If the filter fails on a message, the attachment's error policy decides.
-//!
-//! A "request" is a consumer's pull or receive. An attachment is *missing* if other brokers have it and this one does
-//! not. The group then gets errors here instead of unfiltered messages. This file also reports such health problems.
+//! Applies deployed filters to messages before a group gets them, and reports the health problems of filters. If a
+//! filter fails on a message, the attachment's error policy decides.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,15 +23,12 @@ use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 
 /// A request that has at least one verdict stops waiting for more once it has run for this long.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Reading ahead for a filter stops at this many messages.
 const MAX_READ_AHEAD: usize = 1024;
 
-/// How long a request waits for this broker to obtain the filter's module, or to catch up with the catalog (the
-/// cluster-wide settings).
+/// How long a request waits for this broker to obtain the filter's module, or to catch up with the catalog.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a message is not evaluated.
 #[derive(Clone)]
 pub(crate) enum NoVerdict {
     /// No filter server answers, or the filter is not ready. The caller should not try other messages, since each
@@ -119,8 +112,8 @@ impl Filters {
             .max(requested)
     }
 
-    /// Returns verdicts (true = deliver) for a prefix of `messages`, usually until `max_kept` are kept. The result is
-    /// empty only if the deadline passes before the first verdict.
+    /// Returns verdicts for a prefix of `messages`, usually until `max_kept` are kept. The result is empty only if the
+    /// deadline passes before the first verdict.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         group: &str,
@@ -150,7 +143,7 @@ impl Filters {
                 Some(error) if verdicts.is_empty() => return Err(error),
                 // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
-                // No verdict and no error: the attachment has changed or has just become ready. Try again.
+                // The attachment has changed or has just become ready, so try again.
                 None if verdicts.is_empty() => {}
                 None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
@@ -186,8 +179,7 @@ impl Filters {
             .missing
             .explain(|missing| missing.group == group && missing.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
-            // Without a filter all messages pass, unless other brokers have one that this broker lacks. Then the group
-            // gets an error.
+            // Without a filter all messages pass, unless the group's attachment is missing here.
             let passed = if missing.is_some() { 0 } else { count };
             return Some(CallOutcome {
                 verdicts: vec![true; passed],
@@ -208,15 +200,13 @@ impl Filters {
             };
             call.boxed()
         };
-        // A call that outlasts its request keeps running, and the next request for the same messages joins it.
         self.late_calls
             .join_or_start(id, &messages[first..first + count], deadline, start)
             .await
     }
 
-    /// Calls a filter server once, adds its verdicts, updates the statistics, and applies the error policy if the
-    /// filter failed on a message. Adds no verdict if it had to wait for the attachment to become ready, or the
-    /// attachment has changed meanwhile; the caller then tries again.
+    /// Calls a filter server once, and adds its verdicts. Adds none if it had to wait for the attachment to become
+    /// ready, or the attachment has changed meanwhile. The caller then tries again.
     async fn evaluate(
         &self,
         attached: &ActiveAttachment,
@@ -244,7 +234,6 @@ impl Filters {
             EvaluationError::NoServer(why) => NoVerdict::NoServer(refusal(&why)),
             EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
         })?;
-        // The answer must cover at least one message, and no more than were sent.
         if !(1..=messages.len())
             .contains(&(answer.verdicts.len() + usize::from(answer.failure.is_some())))
         {
@@ -382,7 +371,6 @@ impl Filters {
         change.wait(&self.log).await
     }
 
-    /// The refusal for a group that has a filter for this topic, if that filter cannot run.
     pub(crate) fn refusal_if_unavailable(&self, group: &str, topic: &str) -> Option<Refusal> {
         let attached = self.deployed.attached(group, topic)?;
         let why = self

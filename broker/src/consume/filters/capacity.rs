@@ -1,5 +1,5 @@
 //! Limits the number and total size of the filter versions that a broker stores, and chooses old versions to evict for
-//! a new one. A filter is a named WebAssembly module that an operator deploys to select messages for consumer groups.
+//! a new one.
 
 use std::cmp::Reverse;
 

@@ -1,6 +1,6 @@
-//! Keeps "late calls": calls to a filter server that outlast the consumer's request. Such a call keeps running, and the
-//! next request for the same messages gets its verdicts (keep or drop). If it were cancelled, a group whose requests
-//! time out sooner than one call would never get a message.
+//! Keeps *late calls*: calls to a filter server that outlast the consumer's request. Such a call keeps running, and the
+//! next request for the same messages gets its verdicts. If it were cancelled, a group whose requests time out sooner
+//! than one call would never get a message.
 
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use crate::base::{HashMap, Mutex, spawn};
 
 use super::NoVerdict;
 
-/// How long verdicts wait for the next request.
 const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a failed call is kept. Short, because the filter server may soon be back.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
@@ -47,7 +46,6 @@ impl RecordId {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct CallKey {
-    /// Identifies the filter's attachment to one consumer group and topic.
     attachment_id: i64,
     first_record: RecordId,
 }
@@ -58,7 +56,6 @@ struct LateCall {
     records: Vec<RecordId>,
 }
 
-/// The late calls of all groups.
 #[derive(Default)]
 pub(crate) struct LateCalls(Mutex<HashMap<CallKey, LateCall>>);
 

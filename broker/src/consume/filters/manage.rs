@@ -1,11 +1,4 @@
-//! Admin operations on server-side filters. Deploying stores a version of a filter's module (its code) in the broker's
-//! journal. Attaching binds a version, or an expression, to a consumer group and a topic. Deleting and detaching undo
-//! these.
-//!
-//! The journal is the broker's metadata records in the commit log. Each operation writes to it and returns a
-//! `PendingChange`, with which the caller waits until the log is durable up to the end of that write. These operations
-//! require an fsync even with `ASYNC_FLUSH`. The filters themselves run in filter servers, which are separate
-//! processes.
+//! Deploys, deletes, attaches and detaches filters. These changes wait for an fsync even with `ASYNC_FLUSH`.
 
 use std::collections::BTreeSet;
 
@@ -30,12 +23,12 @@ const MAX_ATTACHMENTS: usize = 1_000;
 /// Bytes of the names and values of an attachment's parameters.
 const MAX_PARAMETER_BYTES: usize = 4 << 10;
 
-/// What deploying a filter version has to do.
 pub(crate) enum DeploymentPlan {
-    /// Nothing: the version is stored already, or no longer wanted.
+    /// The version is stored already, or no longer wanted.
     NotNeeded,
-    /// Store the version, after deleting the `evicted` versions to make room.
-    New { evicted: Vec<FilterVersion> },
+    New {
+        evicted: Vec<FilterVersion>,
+    },
 }
 
 fn refuse_if(is_wrong: bool, why: impl FnOnce() -> String) -> Result<(), Refusal> {
@@ -77,8 +70,7 @@ impl Filters {
         self.deployed.version(name, version).ok_or_else(missing)
     }
 
-    /// Plans the addition of `new` to `all`, the stored versions. Refuses a version that is invalid, conflicts or does
-    /// not fit.
+    /// Refuses a version that is invalid, conflicts with the stored ones (`all`), or does not fit.
     pub(crate) fn plan_deployment(
         &self,
         new: &FilterVersion,
@@ -279,9 +271,8 @@ impl Filters {
         attachment: &FilterAttachment,
         module: &Bytes,
     ) -> Result<(), Refusal> {
-        // Refuse if no filter server has accepted the filter (`load_everywhere` returns false) and this broker has the
-        // topic. A broker without the topic needs no filter server yet. It stores the attachment in case it later gets
-        // the topic, or a retried message of it.
+        // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
+        // topic, or a retried message of it.
         if !self.runner.load_everywhere(Some(attachment), module)?
             && self.topics.get(&attachment.topic).is_some()
         {
@@ -312,8 +303,6 @@ impl Filters {
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         writer.write([Change::FilterAttached(attachment.into())])?;
-        // `missing` lists attachments that other brokers have and this one lacks, and blocks their groups. Unblock this
-        // group.
         self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
         Ok(durability.for_change_ending_at(writer.end()))

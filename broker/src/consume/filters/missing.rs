@@ -1,5 +1,4 @@
-//! Tracks filter attachments that other broker sets have and this one lacks. An *attachment* binds a server-side filter
-//! to a group and a topic. A broker *set* (a master and its slaves) can miss one by being down or by joining later.
+//! Tracks the attachments that other broker sets have and this one lacks, because it was down or has joined later.
 //!
 //! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
 //! repeats the attach or detach. It cannot just copy the attachment: the other set may instead have missed a detach,
@@ -14,7 +13,6 @@ use crate::base::RwLock;
 
 use super::Filters;
 
-/// Missing attachments, by the name of the broker set that has them.
 type BySet = BTreeMap<String, Vec<FilterAttachment>>;
 
 #[derive(Default)]
@@ -38,14 +36,12 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// Clears everything. Called when attachments are managed cluster-wide (in the catalog), so that sets need not be
-    /// compared.
+    /// Called when the catalog manages the attachments, so that sets need not be compared.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
         self.sets_with_hidden_attachments.write().clear();
     }
 
-    /// Clears the entries of a group and topic. Called when an operator attaches or detaches a filter for them.
     pub(super) fn forget(&self, group: &str, topic: &str) {
         self.change(|by_set| {
             for attachments in by_set.values_mut() {

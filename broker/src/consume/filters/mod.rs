@@ -1,12 +1,7 @@
-//! Server-side message filters. An operator *deploys* a WebAssembly *module* under a name and version. An *attachment*
-//! applies a module, or an SQL expression, to one consumer group and topic. Filters never run in the broker: separate
-//! filter servers run them, and return a *verdict* (keep or drop) for each message.
+//! Deployed filters. They never run in the broker, but in filter servers.
 //!
-//! - `manage` changes modules and attachments.
-//! - `apply` decides which messages a group gets.
-//! - `late_calls` keeps verdicts that arrive after the consumer's request has ended.
-//! - `missing` tracks attachments that only other brokers have.
-//! - `capacity` limits the stored versions.
+//! An attachment is *missing* if other broker sets have it and this one does not. The group then gets errors here
+//! instead of unfiltered messages.
 
 mod apply;
 mod capacity;
@@ -38,7 +33,6 @@ pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
 
-/// The service that manages and applies deployed filters.
 pub(crate) struct Filters {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
@@ -55,14 +49,12 @@ pub(crate) struct Filters {
 /// A filter's result for a batch of messages. The filter may stop early, so the result covers only a prefix of the
 /// batch.
 pub(crate) struct Evaluation {
-    /// Whether the filter keeps each message of the prefix.
     pub(crate) verdicts: Vec<bool>,
     /// The error, if the filter failed on the message after the prefix.
     pub(crate) failure: Option<String>,
-    /// The filter's log output.
     pub(crate) log: Bytes,
     /// Counts of message values whose type did not fit the expression. `None` if the filter is a module, or if the
-    /// filter server (release 0.1.5) does not report them.
+    /// filter server is of an earlier release that does not report them.
     pub(crate) mismatches: Option<MismatchReport>,
 }
 
@@ -77,7 +69,6 @@ impl Evaluation {
     }
 }
 
-/// What verdicts are needed for.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     /// Delivery to a consumer. The filter server stops once it has kept `max_kept` messages; older releases ignore this
@@ -87,7 +78,6 @@ pub(crate) enum Purpose {
     Trial,
 }
 
-/// Why a batch was not evaluated.
 pub(crate) enum EvaluationError {
     NoServer(String),
     Refused(String),
@@ -95,7 +85,6 @@ pub(crate) enum EvaluationError {
 
 /// The filter servers, which run the modules.
 pub(crate) trait FilterRunner: Send + Sync {
-    /// Whether any filter server is registered.
     fn is_available(&self) -> bool;
 
     fn evaluate<'a>(

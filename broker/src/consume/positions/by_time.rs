@@ -1,6 +1,5 @@
-//! Finds the exact queue offset at which a store time is reached. A queue has two tiers: its older messages may be in
-//! the archive (object storage or a folder), and its newer ones are in the local commit log. The store's own search is
-//! not used, because it returns only the nearest message, as RocketMQ 4.x does.
+//! Finds the exact queue offset at which a store time is reached. The store's own search is not used, because it
+//! returns only the nearest message, as RocketMQ 4.x does.
 
 use minimq_store::internal::TieredQueue;
 use minimq_store::{QueueOffset, StoreError};
@@ -23,11 +22,10 @@ impl Positions {
         if let Some(offset) = queue.archived_since(time_ms)? {
             return Ok(offset);
         }
-        // The archive has no match, so binary-search the local tier.
         let mut high = reader.max_offset(topic, queue_id).get();
         while low < high {
             let middle = low + (high - low) / 2;
-            // A corrupt message has no store time, so the next intact message decides.
+            // A damaged message has no store time, so the next intact message decides.
             let stored_ms = (middle..high)
                 .find_map(|offset| {
                     reader

@@ -1,6 +1,5 @@
-//! Commits consumer offsets. A master keeps them in an in-memory table, and persists them in the *journal*, its
-//! replicated metadata records in the commit log. A *buffered* commit changes the table at once, and reaches the
-//! journal with the next periodic batch.
+//! Commits consumer offsets. A *buffered* commit changes the table at once, and reaches the journal with the next
+//! periodic batch.
 //!
 //! A slave accepts commits only while its master is unreachable, and keeps them in memory. `maxOffsets` limits the
 //! number of stored offsets, but never blocks the update of an existing one.
@@ -21,8 +20,8 @@ use super::Positions;
 const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// Handles a client's commit request. A one-way commit is buffered. Any other is journaled at once, and its answer
-    /// must wait until the returned change is durable.
+    /// A one-way commit is buffered. Any other is journaled at once, and its answer must wait until the returned change
+    /// is durable.
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
@@ -66,7 +65,6 @@ impl Positions {
         Ok(durability.for_change_ending_at(writer.end()))
     }
 
-    /// Copies the offsets of one group to another group.
     pub(crate) fn clone_group(
         &self,
         header: &CloneGroupOffsetRequest<'_>,
@@ -84,8 +82,6 @@ impl Positions {
             if !self.topics.contains(&topic) {
                 continue;
             }
-            // Unless the request sets `offline`, skip topics to which the source group's running members do not
-            // subscribe.
             let subscribed = self.clients.subscribes(header.src_group, &topic);
             if !header.offline && subscribed == Some(false) {
                 continue;
@@ -238,7 +234,6 @@ impl Positions {
         }
     }
 
-    /// Refuses a commit that would add an offset which is not allowed.
     pub(crate) fn check_commit(
         &self,
         group: &str,
@@ -258,8 +253,6 @@ impl Positions {
             })
     }
 
-    /// Refuses to add an offset to the table if the table is full, or if the group name, topic name or queue id is
-    /// invalid.
     pub(crate) fn check_new_offset(
         &self,
         group: &str,

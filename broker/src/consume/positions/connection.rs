@@ -10,7 +10,6 @@ use super::history::{History, Jump};
 /// A connection with more queues is forgotten, and then judged like a new one.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
 
-/// One group's use of one queue on a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueRead {
     /// The history in which the consumer last got or showed a valid offset.

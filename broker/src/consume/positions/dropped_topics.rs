@@ -1,9 +1,9 @@
-//! Tracks *dropped* topics: a consumer group still has offsets in them, but its members no longer subscribe to them, or
-//! now broadcast. The group's lag in such a topic raises no alarm.
+//! Tracks dropped topics, in which a group's lag raises no alarm. A group that now broadcasts has dropped its topics
+//! too.
 //!
-//! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal (the
-//! broker's log of metadata changes). A record holds the sum of the group's offsets in the topic, as a fingerprint. If
-//! the group consumes the topic again, the sum changes and the record no longer applies.
+//! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal. A
+//! record holds the sum of the group's offsets in the topic, as a fingerprint. If the group consumes the topic again,
+//! the sum changes and the record no longer applies.
 
 use std::collections::HashSet;
 
@@ -20,7 +20,6 @@ impl Positions {
         if let Some(subscribes) = self.clients.commits_in(group, topic) {
             return !subscribes;
         }
-        // The group is offline or has no subscriptions, so use the journal's record.
         let recorded = self.log.tables().dropped_topics.offset_sum(group, topic);
         recorded.is_some() && recorded == self.offset_sum(group, topic)
     }
@@ -36,8 +35,7 @@ impl Positions {
         }
     }
 
-    /// The journal changes for the group's topics whose recorded state is outdated. An `offset_sum` of `None` marks a
-    /// topic as not dropped.
+    /// An `offset_sum` of `None` marks a topic as not dropped.
     fn changes_of_dropped_topics(&self, group: &str) -> Vec<Change> {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
@@ -56,7 +54,7 @@ impl Positions {
             } else if can_drop {
                 self.offset_sum(group, &topic)
             } else {
-                // Unknown whether the topic is dropped: leave its record unchanged.
+                // It is unknown whether the topic is dropped, so its record stays.
                 return None;
             };
             let recorded = self.log.tables().dropped_topics.offset_sum(group, &topic);

@@ -9,8 +9,6 @@ use crate::state::MAX_QUEUES;
 use super::Positions;
 
 impl Positions {
-    /// Refuses to lower `readQueueNums` to `new_count` while a group has unconsumed messages in a queue that would be
-    /// removed.
     pub(crate) fn check_queue_reduction(&self, topic: &str, new_count: i32) -> Result<(), Refusal> {
         let current_count = self
             .topics
@@ -28,7 +26,6 @@ impl Positions {
                 .log_store()
                 .next_queue_offset(topic, queue_id)
                 .get();
-            // A group's position is the queue offset of the next message that it will consume.
             let slowest = groups
                 .iter()
                 .map(|group| (self.position(group, topic, queue_id), group))

@@ -1,7 +1,7 @@
 //! Decides whether to believe the offset that a consumer pulls from or commits. A running consumer keeps its offsets in
 //! memory, and two kinds of event make them wrong:
 //!
-//! - A *seek*: an operator has moved the group (`seek.rs`).
+//! - A seek (`seek.rs`).
 //! - A *fork*: the queue has lost its messages from some offset on, and gives their offsets to new ones. That happens at
 //!   offset 0 when a topic is created again, and at the log's end after a restore, a power cut or a forced election.
 //!
@@ -49,7 +49,6 @@ pub(crate) struct PullOffset {
     pub(crate) may_wait: bool,
 }
 
-/// How a commit has arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitKind {
     /// One-way, or as part of a pull. Only consumers commit like that.
@@ -72,7 +71,6 @@ pub(crate) enum Redirect {
     Move(i64),
 }
 
-/// A move that the broker imposes on a consumer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Jump {
     from: i64,

@@ -3,7 +3,7 @@
 //! There are two kinds of loss:
 //!
 //! * The start of a queue has moved past messages that the group had not consumed (`count_deleted`).
-//! * A read has skipped a gap inside the queue, left by a corrupt record or a hole in the archive (`count_skipped`).
+//! * A read has skipped a gap inside the queue, left by a damaged record or a hole in the archive (`count_skipped`).
 //!
 //! The same loss is seen again by each check and each repeated read until the group moves on. So for each kind, `Loss`
 //! remembers the offset up to which a queue is already counted.
@@ -24,7 +24,6 @@ use crate::selector::PullFilter;
 
 use super::Positions;
 
-/// A group in one queue.
 #[derive(Clone, Copy, Hash)]
 pub(crate) struct GroupQueue<'q> {
     pub(crate) group: &'q str,
@@ -42,13 +41,11 @@ impl<'q> GroupQueue<'q> {
     }
 }
 
-/// What a group has lost of one topic.
 #[derive(Clone, Default)]
 pub(crate) struct Loss {
     pub(crate) group: String,
     pub(crate) topic: String,
     pub(crate) messages: u64,
-    /// When the most recent loss was counted.
     pub(crate) last_ms: i64,
     /// By queue id: the deleted messages below this offset are already accounted for.
     deleted_to: HashMap<i32, i64>,
@@ -57,7 +54,6 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    /// The name under which this count is reported.
     pub(crate) fn key(&self) -> String {
         format!("{LOST_MESSAGES}{}@{}", self.topic, self.group)
     }
@@ -110,8 +106,7 @@ impl Positions {
         if self.config.get().is_slave() {
             return;
         }
-        // A group has "dropped" a topic if it still has offsets there but no longer subscribes to it. Refresh that
-        // state first, because deletions in a dropped topic are no loss.
+        // Refresh the dropped topics first, because deletions in them are no loss.
         for group in self.clients.consumer_groups() {
             self.record_dropped_topics(&group);
         }
@@ -167,7 +162,7 @@ impl Positions {
                 self.count_deleted(queue);
             }
         } else if matches!(filter, PullFilter::All) && committed_offset().is_some() {
-            // Without a filter, only a corrupt record or a hole in the archive leaves a gap.
+            // Without a filter, only a damaged record or a hole in the archive leaves a gap.
             let is_new = self.losses.change(queue, |loss| {
                 let skipped_to = loss.skipped_to.entry(queue_id).or_default();
                 let is_new = offset >= *skipped_to;
@@ -244,8 +239,7 @@ impl Positions {
         self.count_lost(queue, unconsumed.iter().map(uncounted).sum());
     }
 
-    /// Whether this broker counts the group's losses. A slave counts none, because its master may still have the
-    /// messages. System groups and unknown groups are ignored.
+    /// A slave counts no losses, because its master may still have the messages.
     fn counts_losses_of(&self, group: &str) -> bool {
         !self.config.get().is_slave()
             && !name::is_system_group(group)

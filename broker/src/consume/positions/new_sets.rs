@@ -1,5 +1,4 @@
-//! Keeps a consumer group from skipping messages when its topic is extended to this broker set (a master and its
-//! slaves).
+//! Keeps a consumer group from skipping messages when its topic is extended to this broker set.
 //!
 //! A new group may start at the end of a queue. But a *reader*, a group that already consumes the topic at another set,
 //! must start this set's queues at the beginning. A discovery task (`requests/outgoing/readers.rs`) asks the other sets
@@ -9,8 +8,8 @@
 //! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. That mistake
 //! is corrected later. For example, group G reads the topic at set A, and A is down:
 //!
-//! 1. G starts here at the end of a queue. `record_late_start` writes this *late start* to the journal (the broker's log of
-//!    metadata changes), with the sets that have answered so far. A is not among them.
+//! 1. G starts here at the end of a queue. `record_late_start` writes this late start to the journal, with the sets
+//!    that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
 //!    to the first message. For any other reader, the task calls `adopt_reader`.
 //! 3. `confirm_starts` adds A to the topic's remaining late starts. These groups were really new as far as A is
@@ -114,8 +113,6 @@ impl Positions {
             return;
         }
         let unwritten = &self.new_sets.unwritten_starts;
-        // Record nothing if this group and topic already have a late start, the group is unknown, or there are already
-        // `maxOffsets` late starts.
         if self.late_start(group, topic).is_some()
             || !self.groups.contains(group)
             || self.log.tables().late_starts.len() + unwritten.len()
@@ -145,11 +142,11 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Adds `set`, whose answer about a topic has been processed, to each of the topic's late starts.
+    /// Called once the answer of `set` about a topic has been processed.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // Returns the late starts that do not list `set` yet, with `set` added. It is called first without the
-        // journal's lock, to skip the lock if there is nothing to write, and again under it.
+        // This is called first without the journal's lock, to skip the lock if there is nothing to write, and again
+        // under it.
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));

@@ -1,8 +1,5 @@
 //! Computes a consumer group's position and backlog in a queue, including where a group without a committed offset
-//! starts. Covers both groups that pull and groups that receive and acknowledge single messages (POP).
-//!
-//! A `TieredQueue` is a queue with its two parts: the *local* messages in the commit log, and older ones in
-//! the *archive* (object storage).
+//! starts.
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
@@ -24,7 +21,6 @@ pub(crate) struct Backlog {
     pub(crate) messages: i64,
     /// The messages between the group's offset and the start of the queue.
     pub(crate) expired: i64,
-    /// The end of the queue.
     pub(crate) end: i64,
 }
 
@@ -81,7 +77,6 @@ impl Positions {
             .low_watermarks
             .first_queue_offset(topic, queue_id)
         {
-            // The queue has no low watermark.
             0 => 0,
             // Cap it at the queue's minimum offset: just after a purge, the watermark may cover messages that have not
             // reached the consume queue yet.
@@ -122,9 +117,6 @@ impl Positions {
                     let mut stats = ReceivedQueue::default();
                     stats.oldest_offset = queue.consumer_offset().max(first);
                     stats.cursor = queue.cursor().max(first);
-                    // The cursor is the first offset that the broker has not yet considered for delivery. The
-                    // unacknowledged messages before it are "pending": in flight, or still waiting if they have had no
-                    // delivery attempt ("untried").
                     stats.in_flight = queue.pending() - queue.untried();
                     stats.waiting = queue.untried();
                     // Subtract the pending messages that have been deleted.
@@ -196,7 +188,6 @@ impl Positions {
         }
     }
 
-    /// Whether the whole queue is still in memory.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);

@@ -15,7 +15,6 @@ use crate::state::{MAX_QUEUES, QueueOffsets, offset_changes};
 use super::connection::ConnectionReads;
 use super::{GroupQueue, Positions};
 
-/// What a client asks about a queue.
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
     Start,
@@ -54,7 +53,7 @@ impl Positions {
         starts_at_beginning.then(|| self.first_offset(topic, queue_id))
     }
 
-    /// Whether all messages of a topic are still in memory. As in RocketMQ, a new group then gets them all.
+    /// As in RocketMQ, a new group gets all messages of a young topic.
     fn is_young(&self, topic: &str) -> bool {
         self.queue_ids(topic)
             .all(|queue_id| self.is_fully_in_memory(topic, queue_id))

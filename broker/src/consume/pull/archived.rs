@@ -1,5 +1,5 @@
-//! Serves pulls whose messages are only in the archive, the long-term tier in S3 or a folder. Such a pull waits
-//! asynchronously until its messages are cached, so it occupies no thread.
+//! Serves pulls whose messages are only in the archive. Such a pull waits asynchronously until its messages are cached,
+//! so it occupies no thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,8 +22,6 @@ impl PullPlan {
         TieredQueue::of(&pulls.store, &self.topic, self.queue_id).needs_archive(self.offset)
     }
 
-    /// Answers the pull that this plan describes from a new task, or refuses it if too many pulls already wait for the
-    /// archive.
     pub(super) fn respond_from_archive(self, pulls: &Arc<Pulls>, responder: Responder) {
         let limit = pulls.config.get().max_held_pulls;
         if pulls.waiting_for_archive.fetch_add(1, Ordering::Relaxed) >= limit {
@@ -35,7 +33,6 @@ impl PullPlan {
         spawn(async move {
             let read = self.read_from_archive(&pulls).await;
             pulls.waiting_for_archive.fetch_sub(1, Ordering::Relaxed);
-            // If the read turned out to need the local disk, another thread repeats it and answers.
             self.respond_or_read_from_disk(&pulls, responder, read);
         });
     }

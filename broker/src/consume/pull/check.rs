@@ -23,18 +23,15 @@ use crate::statistics::GetCache;
 use super::Pulls;
 use super::plan::PullPlan;
 
-/// A pull, and where it comes from.
 pub(crate) struct PullRequest<'r> {
     pub(crate) header: &'r PullMessageRequest<'r>,
-    /// Set if a filter server (a process that runs consumers' filter code) pulls on behalf of a consumer: that
-    /// consumer's group.
+    /// Set if a filter server pulls on behalf of a consumer: that consumer's group.
     pub(crate) for_group: Option<&'r str>,
     pub(crate) peer: SocketAddr,
     pub(crate) rights: &'r Rights,
 }
 
 impl Pulls {
-    /// Checks a pull, commits the offset that it brings along, and plans its read.
     pub(crate) fn begin(
         &self,
         request: &PullRequest<'_>,
@@ -92,8 +89,6 @@ fn validate_and_plan(
             header.max_msg_nums
         ))
     })?;
-    // The filter comes from the request if that carries a subscription. Otherwise it comes from the group's heartbeat,
-    // or is an interim one until the first heartbeat.
     let has_subscription = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
     let interim_filter = if has_subscription {
         None
@@ -148,7 +143,7 @@ fn validate_and_plan(
     })
 }
 
-/// The ids of the brokers that the consumer should pull from next: (normally, when it is far behind).
+/// The ids of the brokers to pull from next: normally, and when the consumer is far behind.
 fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
@@ -181,7 +176,6 @@ fn filter_before_heartbeat(
         .then_some(PullFilter::Sql(selector))
 }
 
-/// The filter of the subscription that the group has registered by heartbeat.
 fn filter_from_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,

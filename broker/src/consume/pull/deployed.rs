@@ -1,10 +1,7 @@
-//! Answers the pull of a consumer group that has a *deployed filter*: a message filter that an operator has attached to
-//! the group. The messages that were read go to a filter server, a separate process, whose *verdicts* (keep or drop)
-//! decide which of them the consumer gets.
+//! Answers the pull of a group that has a deployed filter.
 //!
-//! Attaching a filter is recorded in the *journal*, the metadata records in the commit log. A slave receives those
-//! records along with the messages, but applies them later. It must catch up before it filters, or a message could
-//! bypass a newly attached filter.
+//! A slave receives journal records along with the messages, but applies them later. It must catch up before it
+//! filters, or a message could bypass a newly attached filter.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

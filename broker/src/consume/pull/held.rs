@@ -1,5 +1,5 @@
-//! The table of long polls: pull requests that the broker holds until a message arrives, by topic and queue. The caller
-//! reports arrivals and the current time, and gets back the polls that are ready to be answered.
+//! The table of long polls. The caller reports arrivals and the current time, and gets back the polls that are ready to
+//! be answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,7 @@ const ADVANCE_OFFSET_AFTER: Duration = Duration::from_secs(5);
 /// check instead.
 const MAX_SCANNED_ON_CLOSE: usize = 1024;
 
-/// A pull request that waits for messages.
 pub(crate) struct LongPoll {
-    /// What to read: topic, queue, offset and filter.
     pub(crate) plan: PullPlan,
     pub(crate) responder: Responder,
     deadline: Instant,
@@ -139,7 +137,6 @@ impl HeldPulls {
         });
     }
 
-    /// Moves the polls of one queue that match `predicate` to `ready`.
     pub(super) fn take_from(
         &self,
         topic: &str,
@@ -171,7 +168,6 @@ impl HeldPulls {
         })
     }
 
-    /// Drops the polls of a closed connection.
     pub(crate) fn connection_closed(&self, connection: u64) {
         if (1..=MAX_SCANNED_ON_CLOSE).contains(&self.len()) {
             drop(self.take_where(|poll| poll.responder.connection().id() == connection));

@@ -1,9 +1,9 @@
 //! Enforces consumption quotas on pulls, by returning fewer messages or by delaying the answer. A pull over quota is
 //! never refused, because Apache RocketMQ's consumers pause for 3 s after an error.
 //!
-//! A pull (`PullPlan` is its validated request) reads first, and then calls `claim_quota` to get a *grant*: a
-//! reservation for some number of messages. If the grant covers all that were read, they are sent. Otherwise they are
-//! dropped, so that a delayed pull keeps none in memory, and `respond_within_quota` takes over:
+//! A pull reads first, and then calls `claim_quota` to get a *grant*: a reservation for some number of messages. If the
+//! grant covers all that were read, they are sent. Otherwise they are dropped, so that a delayed pull keeps none in
+//! memory, and `respond_within_quota` takes over:
 //!
 //! - If the grant is too small, the pull at once reads again, limited to the granted count.
 //! - If the quota is exhausted, the pull waits for a grant and then reads again. If none comes in time, the answer is
@@ -31,7 +31,6 @@ use super::read::PullRead;
 /// once.
 const MIN_QUOTA_WAIT: Duration = Duration::from_secs(1);
 
-/// The header of a pull that comes back empty because of a quota.
 struct ThrottledResponse(PullMessageResponse);
 
 impl<'a> Header<'a> for ThrottledResponse {
@@ -75,8 +74,7 @@ impl PullPlan {
         Ok(())
     }
 
-    /// Answers a pull whose read, `found`, has more messages than its quota allows now. Waits for quota and reads
-    /// again, or else answers with no messages.
+    /// Answers a pull whose read, `found`, has more messages than its quota allows now.
     pub(super) async fn respond_within_quota(
         mut self,
         pulls: Arc<Pulls>,
@@ -111,7 +109,7 @@ impl PullPlan {
         responder.respond_head(code, None, Some(&ThrottledResponse(header)), &[]);
     }
 
-    /// Waits until quota is granted. Returns false if the pull cannot wait any longer.
+    /// Returns false if the pull cannot wait any longer.
     async fn wait_for_quota(&mut self, pulls: &Pulls, responder: &Responder) -> bool {
         let Err(mut exceeded) = self.reserve_quota(pulls, self.max_count) else {
             return true;

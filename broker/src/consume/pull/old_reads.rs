@@ -29,10 +29,9 @@ const TIMER_SLACK: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(10);
 /// For each appended byte, this many bytes may be read without a delay. Otherwise a consumer might never catch up.
 const CREDIT_PER_APPENDED_BYTE: i64 = 2;
-/// Maximum accumulated credit.
 const MAX_CREDIT_BYTES: i64 = 4 << 20;
-/// The assumed CPU cost of one byte from the archive (tiered storage). Other threads fetch and decompress it, so the
-/// pull cannot measure that time.
+/// The assumed CPU cost of one byte from the archive. Other threads fetch and decompress it, so the pull cannot measure
+/// that time.
 const ARCHIVED_BYTE_NS: u64 = 5;
 
 /// The shared budget. Pulls acquire the lock in arrival order.
@@ -41,9 +40,7 @@ pub(crate) type OldReads = Mutex<Budget>;
 /// The state of the throttle.
 #[derive(Debug, Default)]
 pub struct Budget {
-    /// When the current delay ends.
     next_read_at: Option<Instant>,
-    /// Bytes that may be read without a delay.
     credit: i64,
     /// The end of the commit log at the previous read.
     log_end: i64,
@@ -55,7 +52,6 @@ impl Budget {
         let appended = log_end - std::mem::replace(&mut self.log_end, log_end);
         self.credit =
             (self.credit + CREDIT_PER_APPENDED_BYTE * appended.max(0)).min(MAX_CREDIT_BYTES);
-        // While there is credit, the delay does not apply.
         self.next_read_at.filter(|_| self.credit <= 0)
     }
 
@@ -76,7 +72,6 @@ impl Budget {
 }
 
 impl PullPlan {
-    /// Whether this pull has to wait for the budget.
     pub(crate) fn is_throttled(&self, pulls: &Pulls, config: &BrokerConfig) -> bool {
         let ms_since_last_append = pulls.clock.now_ms() - pulls.store.log().last_store_timestamp();
         let reader = pulls.store.reader();

@@ -1,8 +1,5 @@
 //! `PullPlan`: a validated pull request, with everything needed to read its messages. A long poll keeps its plan while
 //! it waits.
-//!
-//! A pull comes from a consumer, or from a filter server: a separate process that pulls and filters messages on a
-//! consumer's behalf.
 
 use std::sync::Arc;
 
@@ -17,10 +14,8 @@ use crate::quota::Grant;
 use crate::selector::PullFilter;
 use crate::statistics::GetItems;
 
-/// The parameters of one pull request.
 #[derive(Debug, Clone)]
 pub(crate) struct PullPlan {
-    /// The consumer group named in the request.
     pub(crate) group: Arc<str>,
     /// If a filter server pulls under its own group: the group of the consumer that it serves.
     pub(crate) on_behalf_of_group: Option<Arc<str>>,
@@ -43,7 +38,6 @@ pub(crate) struct PullPlan {
     pub(crate) filter: Arc<PullFilter>,
     /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
     pub(crate) sub_version: Option<i64>,
-    /// The counters for this group's pulls from this queue.
     pub(crate) stats: Arc<GetItems>,
     /// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
     pub(crate) suggested_brokers: (i64, i64),
@@ -55,9 +49,8 @@ impl PullPlan {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
-    /// Maps the status of a store read to the pull's response code. The status names are RocketMQ's:
-    /// `OffsetOverflowOne` means that the offset is exactly at the end of the queue, and `OffsetOverflowBadly` that it
-    /// is beyond.
+    /// The status names are RocketMQ's: `OffsetOverflowOne` means that the offset is exactly at the end of the queue,
+    /// and `OffsetOverflowBadly` that it is beyond.
     pub(crate) fn response_code(&self, status: GetStatus) -> i32 {
         match status {
             GetStatus::Found => response::SUCCESS,
@@ -74,7 +67,6 @@ impl PullPlan {
         }
     }
 
-    /// Identifies the request in logs.
     pub(super) fn describe(&self, id: RequestId) -> String {
         format!(
             "pull {} of {} from {}-{}",

@@ -1,9 +1,9 @@
-//! Reads the messages for a validated pull request (a `PullPlan`) and sends the response. A pull that cannot be
-//! answered at once goes through these steps:
+//! Reads the messages for a pull and sends the response. A pull that cannot be answered at once goes through these
+//! steps:
 //!
 //! 1. `read` tries without blocking. It also corrects an offset beyond the queue's end.
-//! 2. If that read would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive
-//!    (long-term storage) if its messages have left the commit log.
+//! 2. If that read would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive if its
+//!    messages have left the commit log.
 //! 3. `respond` waits for the quota or a filter server, if necessary.
 //! 4. `respond_if_allowed` checks the access rights again, and sends the response that `prepare_response` builds.
 
@@ -33,7 +33,6 @@ use super::plan::PullPlan;
 /// How long a pull looks through messages that its filters reject.
 pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The result of one read: the store's status and offsets, and the encoded records.
 pub(crate) struct PullRead {
     pub(crate) result: GetResult,
     pub(crate) records: Vec<Bytes>,
@@ -90,16 +89,14 @@ impl PullPlan {
         let deadline = started + SCAN_TIMEOUT;
         let mut result =
             matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
-        // With `with_bits`, the matcher skips messages by Bloom filter bits, which were computed for the group's
-        // registered SQL filter when the messages were stored. If that filter changed during the read, the bits no
-        // longer apply: read again without them.
+        // The stored bits were computed for the group's registered SQL filter. If that filter has changed during the
+        // read, they no longer apply, so read again without them.
         if !matcher.holds(registered, &self.topic, &self.group) {
             records.clear();
             let mut matcher = PullMatcher::new(&self.filter);
             result =
                 matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         }
-        // Messages that the read skipped because they no longer exist count as the group's losses.
         pulls
             .positions
             .count_skipped(queue, request.offset.get(), &self.filter, &result);
@@ -218,7 +215,6 @@ impl PullPlan {
             config.broker.slave_read_enable,
             result.suggest_pulling_from_slave,
         ) {
-            // Broker id 0 is the master.
             (false, _) => 0,
             (true, true) => catch_up_broker_id,
             (true, false) => default_broker_id,
@@ -231,8 +227,8 @@ impl PullPlan {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
                 suggested = default_broker_id;
-                // Do not send the consumer below the topic's low watermark (its first unexpired, unpurged offset). The
-                // master may have messages that this slave lacks, but none below that.
+                // Do not send the consumer below the topic's low watermark. The master may have messages that this
+                // slave lacks, but none below that.
                 if result.status == GetStatus::OffsetTooSmall {
                     next_begin_offset = next_begin_offset.max(
                         pulls
@@ -287,7 +283,6 @@ impl PullPlan {
         }));
     }
 
-    /// Reads on this thread, which may wait for the disk, and answers.
     fn read_and_respond(self, pulls: &Arc<Pulls>, responder: Responder) {
         match self.read(pulls, Blocking::Allowed) {
             Ok(read) => self.respond(pulls, responder, read),
@@ -350,8 +345,7 @@ impl PullPlan {
         Ok(read)
     }
 
-    /// Answers with the result of a read. If the pull is over its quota, or a filter server must first run the group's
-    /// filter on the messages, a new task waits for that and answers.
+    /// If the pull is over its quota or needs a deployed filter, a new task waits for that and answers.
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
         if !self.claim_quota(pulls, &read) {
             spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));
@@ -362,8 +356,7 @@ impl PullPlan {
         }
     }
 
-    /// Checks the access rights again and responds. A right may have been revoked while the pull waited for messages,
-    /// the disk or a filter server.
+    /// A right may have been revoked while the pull waited for messages, the disk or a filter server.
     pub(super) fn respond_if_allowed(
         &self,
         pulls: &Arc<Pulls>,

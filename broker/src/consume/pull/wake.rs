@@ -1,5 +1,4 @@
-//! Holds and answers long polls: pull requests that found no message and wait in `Pulls::held`. A poll's `plan` is its
-//! validated request. `resume_poll` repeats the read and answers it, when:
+//! Holds and answers long polls. `resume_poll` repeats a poll's read and answers it, when:
 //!
 //! - a matching message arrives (`held.rs` selects those polls);
 //! - the poll times out;
@@ -21,12 +20,10 @@ use crate::state::QueueOffsets;
 use super::Pulls;
 use super::held::LongPoll;
 
-/// Interval at which timeouts are checked.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pulls {
-    /// Holds a long poll until a message for it arrives. Answers at once if one has arrived since the pull last read
-    /// the queue.
+    /// Answers at once if a message has arrived since the pull last read the queue.
     pub(crate) fn hold(self: &Arc<Self>, poll: LongPoll, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
             return self.resume_poll(poll);
@@ -87,13 +84,11 @@ impl Pulls {
         if self.log.has_yet_to_catch_up() && plan.needs_current_queue() {
             return plan.redirect_to_master(self, responder);
         }
-        // Try without blocking this thread. The next call falls back to a disk read if necessary.
         let read = plan.read(self, Blocking::Refused);
         plan.respond_or_read_from_disk(self, responder, read);
     }
 
-    /// Periodically resumes the polls that have timed out, lost their connection, or can move past messages that their
-    /// filter rejects. Ends when the broker stops.
+    /// Runs until the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         while sleep_unless_stopping(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
             let end = |topic: &str, queue_id| self.queue_end_for_wakeup(topic, queue_id);
@@ -111,8 +106,7 @@ impl Pulls {
         }
     }
 
-    /// Refuses the long polls whose client has lost its access rights. The refusal comes from the validation in
-    /// `resume_poll`.
+    /// The refusal comes from the validation in `resume_poll`.
     pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
         for poll in self.held.take_where(lacks_right) {

@@ -1,5 +1,5 @@
-//! Answers a pull with no messages, and sends the consumer to the master (broker id 0). A slave that is behind lets the
-//! consumer keep its offset, and a master names the target of a seek.
+//! Answers a pull with no messages, and sends the consumer to the master. A slave that is behind lets the consumer keep
+//! its offset, and a master names the target of a seek.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,6 @@ impl PullPlan {
         *self.group != *TOOLS_CONSUMER_GROUP
     }
 
-    /// Redirects a pull that has just arrived, after [`RESPONSE_DELAY`].
     pub(crate) async fn redirect_after_delay(self, pulls: Arc<Pulls>, responder: Responder) {
         tokio::time::sleep(RESPONSE_DELAY).await;
         self.redirect_to_master(&pulls, responder);

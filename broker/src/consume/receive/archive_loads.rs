@@ -1,6 +1,5 @@
-//! Decides when a POP read that waits for the archive (tiered storage) times out. In POP consumption, the broker hands
-//! out individual messages, with one worker task for each group and topic. The worker does not block while messages are
-//! loaded from the archive: it retries the read later.
+//! Decides when a read that waits for the archive times out. A worker does not block while messages are loaded: it
+//! retries the read later.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +19,7 @@ pub(super) struct ArchiveLoads {
 }
 
 impl ArchiveLoads {
-    /// Records that a read found its messages not loaded yet. Returns true if it may keep waiting, and false if it has
-    /// timed out.
+    /// Records that a read found its messages not loaded yet. Returns false if it has timed out.
     pub(super) fn record_attempt(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first_attempt, last_attempt) = self.attempts.entry(read).or_insert((now, now));

@@ -1,6 +1,4 @@
-//! Identifies a POP consumer, connected directly or through a proxy, and tracks whether it is alive. A received message
-//! stays invisible to other consumers for a limited time. The broker renews (extends) that time only while the
-//! message's *holder*, the consumer that received it, is alive.
+//! Identifies a POP consumer, connected directly or through a proxy, and tracks whether it is alive.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +9,6 @@ use minimq_remoting::Connection;
 use super::exchange::ReceiveRequest;
 use super::sdk_clients::SdkClient;
 
-/// The sender of a receive request.
 pub(crate) enum Consumer {
     /// A directly connected client, which counts as gone when its connection closes.
     Connected(Connection),
@@ -48,12 +45,10 @@ impl Consumer {
     }
 }
 
-/// A consumer whose messages the broker renews.
 pub(super) struct Holder {
     pub(super) consumer: Consumer,
     /// The consumer's access rights, kept so that their revocation can be detected.
     pub(super) rights: Rights,
-    /// The last observed value of `Consumer::activity_counter`.
     pub(super) activity_counter: Option<u64>,
     pub(super) last_active_ms: i64,
 }

@@ -1,14 +1,5 @@
-//! Maintains the cursors of a consumer group that receives and acknowledges single messages (RocketMQ's POP). Its *POP
-//! state* in a queue consists of the *cursor*, the offset of the first message that it has not taken yet, and
-//! the *pending* messages, which it has taken but not acknowledged.
-//!
-//! A `GroupWorker` serves one group and topic. It reads the topic's queues (`QueueRef::Topic`), and those of the
-//! group's retry topic (`QueueRef::Retry`). This file initializes their cursors, resets a cursor beyond its queue's
-//! end, and drops pending messages that have expired.
-//!
-//! Each change is planned as a `Step`: `Reset` sets the cursor and forgets all pending messages, and `End` forgets
-//! some. The state may change between planning and writing. So `GroupWorker::write` takes a closure, which it calls
-//! under the metadata write lock, and writes nothing if that returns false.
+//! Initializes a group's cursors, resets a cursor that is beyond its queue's end, and drops pending messages that have
+//! expired.
 
 use std::ops::Range;
 
@@ -110,8 +101,8 @@ impl GroupWorker {
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
-            // `ends` has each queue's end when the consumer started. A queue that is not listed was added later, so it
-            // is read from its beginning.
+            // A queue that is not listed in `ends` was added after the consumer started, so it is read from its
+            // beginning.
             Start::InitialEndOffsets(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
         };
         let first = self.readable_offsets(id).start;
@@ -127,7 +118,6 @@ impl GroupWorker {
         Ok(start)
     }
 
-    /// The offsets that can be read.
     pub(super) fn readable_offsets(&self, id: QueueRef) -> Range<i64> {
         let reader = self.service.store.reader();
         let (topic, id) = self.topic_and_queue_id(id);
@@ -162,8 +152,8 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// Resets a cursor that is beyond its queue's end to the first message. That also forgets the queue's pending
-    /// messages, which no longer exist.
+    /// The cursor goes back to the first message. The queue's pending messages are forgotten, since they no longer
+    /// exist.
     pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
@@ -181,7 +171,6 @@ impl GroupWorker {
     /// block later messages of an ordered group.
     pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
         let low_watermarks = &self.service.log.tables().low_watermarks;
-        // Messages below a topic's low watermark have expired or were purged. If both watermarks are 0, there are none.
         if low_watermarks.log_offset(&self.topic) == 0
             && low_watermarks.log_offset(&self.retry_topic) == 0
         {
@@ -201,7 +190,7 @@ impl GroupWorker {
             if expired.is_empty() {
                 continue;
             }
-            // Add these messages to the count of those that the group has missed, before it moves past them.
+            // Count the loss before the group moves past these messages.
             self.service.positions.count_deleted(self.group_queue(id));
             let mut steps = PlannedSteps::default();
             for offsets in expired {

@@ -1,11 +1,5 @@
-//! The last phase of a POP receive, in which the broker tracks each delivered message until it is acknowledged. An
-//! earlier phase has searched the queues and selected messages. This phase marks them as pending (delivered, but
-//! unacknowledged) and builds the response.
-//!
-//! A group's state in a queue is a cursor, the offset of the next new message, and `PendingRun`s, ranges of consecutive
-//! pending messages with the same state. Changes to it (`Step`s) are persisted in the journal, the broker's state
-//! records in the commit log. All steps of a delivery go into one write, which is made only if the state that the
-//! search saw is unchanged.
+//! The last phase of a receive: marks the messages that a search has selected as pending, and builds the response. All
+//! steps of a delivery go into one write, which is made only if the state that the search saw is unchanged.
 
 use std::sync::LazyLock;
 
@@ -27,7 +21,6 @@ use super::worker_state::GroupWorker;
 const HANDLE_PROPERTY: &str = "POP_CK";
 static HANDLE_FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(HANDLE_PROPERTY));
 
-/// A message to hand out.
 pub(super) struct SelectedMessage {
     pub(super) queue: QueueRef,
     pub(super) message: MessageView,
@@ -50,7 +43,6 @@ pub(super) enum Precondition {
     },
 }
 
-/// What a search has found.
 #[derive(Default)]
 pub(super) struct Delivery {
     /// The messages to deliver. Their steps are created last, when the delivery time is known.
@@ -58,7 +50,6 @@ pub(super) struct Delivery {
     /// The steps for the messages that the search examined but did not select.
     pub(super) steps: PlannedSteps,
     pub(super) preconditions: Vec<Precondition>,
-    /// How many messages become pending.
     pub(super) newly_pending: i64,
     /// The number of new messages left in the searched queues.
     pub(super) remaining: i64,
@@ -89,8 +80,6 @@ impl GroupWorker {
             is_in_order,
             journal_end: 0,
         };
-        // With auto-renewal, the broker keeps extending the message's invisible time (visibility timeout) for the
-        // consumer that holds it. 0 means no holder.
         let holder = if request.auto_renew {
             Consumer::of(request).holder_id()
         } else {
@@ -124,8 +113,7 @@ impl GroupWorker {
         // A crash may persist only the first steps. If the cursor had then passed a message that is not yet pending,
         // the message would be lost. So the steps that add pending messages come first.
         steps.sort_add_pending_first();
-        // Check the consumer's access rights again. They may have been revoked while the search waited for a filter
-        // server.
+        // Rights may have been revoked while the search waited for a filter server.
         request.rights.require(self.needed_rights())?;
         let is_still_valid = || {
             let room = || {
@@ -162,7 +150,7 @@ impl GroupWorker {
         };
         let stats = &self.service.stats;
         let bytes = batch.records.iter().map(Bytes::len).sum();
-        // Count the delivered messages and bytes. `false`: without latency stats per queue.
+        // `false` leaves out the latency statistics of each queue.
         stats.got(
             &self
                 .stats_cache

@@ -1,6 +1,5 @@
-//! A map from (consumer group, topic) to `T`, the mailbox of the worker task that serves that pair's receive (POP)
-//! requests. It is indexed both ways, so that the workers of one group or one topic are found without scanning the
-//! others.
+//! A map from group and topic to their worker's mailbox. It is indexed both ways, so that the workers of one group or
+//! one topic are found without scanning the others.
 
 use std::sync::Arc;
 
@@ -11,7 +10,6 @@ use crate::base::HashMap;
 /// A two-level map: topic → group → entry in `by_topic`, and group → topic → entry in `by_group`.
 type Index<T> = HashMap<Arc<str>, HashMap<Arc<str>, Arc<T>>>;
 
-/// One entry for each group and topic.
 #[derive(Default)]
 pub(super) struct Directory<T> {
     by_topic: Index<T>,

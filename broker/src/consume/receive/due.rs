@@ -1,9 +1,7 @@
-//! `Due` says when a pending (unacknowledged) message can be delivered to a POP group, a consumer group that
-//! acknowledges each message separately.
+//! When a pending message can be delivered.
 //!
-//! The broker tracks pending messages in *runs* of consecutive offsets (`PendingRun`), and persists them in the journal
-//! (its metadata records in the commit log). A run's `Due` is stored as one number, `due_ms`: a positive time for `At`,
-//! 0 for `AfterPredecessors`, and the bitwise complement of a `TopicHash`, which is negative, for `Parked`.
+//! The journal stores a run's `Due` as one number, `due_ms`: a positive time for `At`, 0 for `AfterPredecessors`, and
+//! the bitwise complement of a `TopicHash`, which is negative, for `Parked`.
 
 use sha2::{Digest, Sha256};
 
@@ -24,10 +22,9 @@ impl TopicHash {
 pub(super) enum Due {
     /// After this time, in ms since 1970.
     At(i64),
-    /// As soon as no earlier message with the same ordering key (message group) is pending.
+    /// As soon as no earlier message of the same message group is pending.
     AfterPredecessors,
-    /// When the group next receives from the topic with this hash. All topics of a group share one retry topic, so a
-    /// receive for one topic may find a retry that belongs to another, and parks it for that other topic.
+    /// When the group next receives from the topic with this hash.
     ///
     /// The negative stored value also reads as a time in the past, so a consumer that receives directly from the retry
     /// topic gets the message at once.

@@ -1,5 +1,4 @@
-//! The request and the result of a POP receive, in which the broker picks messages for a consumer and keeps them
-//! invisible to others until they are acknowledged or time out.
+//! The request and the result of a receive.
 
 use std::sync::Arc;
 
@@ -11,21 +10,18 @@ use crate::selector::PullFilter;
 
 use super::sdk_clients::SdkClient;
 
-/// The parameters of a receive request.
 pub(crate) struct ReceiveRequest {
     pub(crate) connection: Connection,
-    /// The caller's access rights.
     pub(crate) rights: Rights,
     /// The queue to read, or `None` for all queues.
     pub(crate) queue_id: Option<i32>,
     /// Maximum number of messages. With 0, nothing is delivered: the request only stores the initial offsets of a new
     /// consumer group.
     pub(crate) count: usize,
-    /// How long the delivered messages stay invisible to other consumers.
     pub(crate) invisible_ms: i64,
     pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
-    /// Whether messages with the same ordering key (message group) must be delivered in order.
+    /// Whether messages with the same message group must be delivered in order.
     pub(crate) in_order: bool,
     /// Whether the broker extends the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
@@ -46,18 +42,16 @@ pub(crate) enum Start {
     InitialEndOffsets(Vec<i64>),
 }
 
-/// The messages delivered for one request.
 #[derive(Default)]
 pub(crate) struct ReceivedBatch {
     pub(crate) records: Vec<Bytes>,
     /// The queue id, as the client sees it, and the offset of each record. The entries of one queue are adjacent.
     pub(crate) positions: Vec<(i32, i64)>,
-    /// The delivery time. It is part of each receipt handle, the token with which a consumer acknowledges a message.
+    /// The delivery time, which is part of each receipt handle.
     pub(crate) pop_ms: i64,
     /// The number of new messages left in the searched queues.
     pub(crate) remaining: i64,
     pub(crate) is_in_order: bool,
-    /// The broker records each delivery in its journal (metadata records in the commit log). This delivery is durable
-    /// once the commit log is durable up to this offset.
+    /// The delivery is durable once the commit log is durable up to this offset.
     pub(crate) journal_end: i64,
 }

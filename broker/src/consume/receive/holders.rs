@@ -1,9 +1,4 @@
-//! Tracks *holders*. When a consumer receives single messages (RocketMQ's POP), each stays invisible to its group for a
-//! limited time. A holder is a consumer for which the broker renews that time automatically. When a holder leaves or
-//! dies, its messages are released for redelivery.
-//!
-//! Unacknowledged messages are tracked as *runs* of consecutive offsets. Changes to them are `Step`s, which are written
-//! to the journal, the broker's metadata log.
+//! Tracks holders, and releases their messages for redelivery when they leave or die.
 
 use minimq_common::acl::internal::Rights;
 
@@ -18,7 +13,6 @@ const LIVENESS_TIMEOUT_MS: i64 = 60_000;
 /// Released messages are redelivered after this delay.
 const REDELIVERY_DELAY_MS: i64 = 1_000;
 
-/// Why a consumer loses its messages.
 #[derive(Clone, Copy)]
 pub(super) enum Departure {
     /// The consumer shut down cleanly, or lost its access right. The delivery does not count as an attempt.
@@ -43,7 +37,6 @@ impl GroupWorker {
         let now_ms = self.service.clock.now_ms();
         let mut dead = Vec::new();
         for (holder_id, holder) in &mut self.holders {
-            // The counter grows while the consumer is active, and is `None` once its connection is closed.
             let activity = holder.consumer.activity_counter();
             if std::mem::replace(&mut holder.activity_counter, activity) != activity {
                 holder.last_active_ms = now_ms;
@@ -74,7 +67,6 @@ impl GroupWorker {
                             Departure::Left => run.attempts.saturating_sub(1),
                             Departure::Died => run.attempts,
                         },
-                        // No holder.
                         holder: 0,
                     };
                     steps.push(id, step);

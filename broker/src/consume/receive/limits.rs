@@ -1,6 +1,4 @@
-//! Limits the number of unacknowledged messages, called *pending* or *in flight*, of POP consumers (which acknowledge
-//! each message separately). The setting `maxInFlightPerGroup` applies to each consumer group, and `maxInFlight` to the
-//! whole broker.
+//! Limits the number of pending messages: `maxInFlightPerGroup` for each group, and `maxInFlight` for the whole broker.
 
 use minimq_protocol::header::POLLING_FULL;
 
@@ -28,12 +26,10 @@ impl ReceiveService {
         )
     }
 
-    /// How many more messages of the group may be pending.
     pub(crate) fn remaining_capacity(&self, group: &str, config: &BrokerConfig) -> i64 {
         self.nearest_limit(group, config).1
     }
 
-    /// The error for a group that has no remaining capacity. It names the limit that was reached.
     pub(super) fn limit_refusal(&self, group: &str, config: &BrokerConfig) -> Refusal {
         let why = match self.nearest_limit(group, config).0 {
             Limit::PerGroup => format!(

@@ -1,8 +1,5 @@
-//! Requeues the messages of POP answers that have not reached their consumer.
-//!
-//! In POP consumption, a delivered message stays hidden from the group until it is acknowledged or becomes *due* for
-//! redelivery. The broker may keep renewing this invisible time for a live consumer, the message's *holder*. If the
-//! answer is lost, renewal must stop, and the delivery must not count as an attempt.
+//! Requeues the messages of answers that have not reached their consumer. Their renewal stops, and the delivery does
+//! not count as an attempt.
 //!
 //! An answer counts as lost if:
 //!
@@ -28,7 +25,6 @@ impl GroupWorker {
         }
     }
 
-    /// Makes the answer's messages due at once, by using their delivery time (`pop_ms`) as the due time.
     pub(super) fn requeue_now(&self, answer: &Answer) {
         self.requeue(answer, answer.pop_ms);
     }
@@ -73,16 +69,14 @@ impl GroupWorker {
                 let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
                     queue.pending_at(offset)
                 })??;
-                // The message is still hidden if it has a holder (0 means none) or its due time is unchanged. A delivery
-                // time other than the answer's means that it has been redelivered since.
+                // The message is still hidden if it has a holder or its due time is unchanged. A delivery time other
+                // than the answer's means that it has been redelivered since.
                 let is_still_invisible = state.holder != 0 || Some(state.due_ms) == answer.due_ms;
                 (state.delivered_ms == answer.pop_ms && is_still_invisible)
                     .then_some(((queue_id, offset), state))
             })
     }
 
-    /// Writes state changes to the log that make an answer's unsettled messages due at `due_ms`, decrement their
-    /// attempt count, and clear their holder.
     fn requeue(&self, answer: &Answer, due_ms: i64) {
         self.plan_and_write(|steps| {
             for ((queue_id, offset), state) in self.unsettled_messages(answer) {

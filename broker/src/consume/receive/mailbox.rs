@@ -1,11 +1,7 @@
-//! The job queues of the POP workers. With POP, consumers *receive* individual messages from the broker and acknowledge
-//! each. Every group and topic has one worker task, to which request handlers post jobs through its `Mailbox`.
-//! `Workers` holds all mailboxes of a broker.
+//! The job queues of the workers.
 //!
-//! Messages become invisible to the group when the worker puts them into an `Answer`, but that answer can still be
-//! lost: the record of the delivery may fail to become durable, or a gRPC proxy may fail to pass it on. The jobs
-//! `Confirmed`, `Withheld` and `Forwarded` tell the worker how far an answer has got, so that it can requeue the
-//! messages of a lost one.
+//! The jobs `Confirmed`, `Withheld` and `Forwarded` tell a worker how far an answer has got, so that it can requeue the
+//! messages of a lost one (`lost_answers.rs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -31,7 +27,6 @@ pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {
     Receive(Waiter),
-    /// Acknowledge, delay or retry delivered messages.
     Settle(SettleJob),
     /// A proxy has forwarded to its client the answer that began with this message.
     Forwarded(DeliveryHandle),
@@ -39,17 +34,14 @@ pub(crate) enum Job {
     Confirmed(Answer),
     /// The record of the delivery did not become durable, so the consumer got an error instead of this answer.
     Withheld(Answer),
-    /// A consumer has left the group. The number is its `Consumer::holder_id`, which marks the messages delivered to
-    /// it.
+    /// The consumer with this `Consumer::holder_id` has left the group.
     Leave(u32),
     /// Accounts have changed, so access rights must be checked again.
     CheckRights,
 }
 
-/// The callback that takes the answer to a receive request.
 pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
 
-/// A receive request that waits for messages.
 pub(crate) struct Waiter {
     pub(super) request: ReceiveRequest,
     pub(super) arrived_at: Instant,
@@ -59,7 +51,6 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// When the request times out.
     pub(super) fn deadline(&self, has_unsearched_messages: bool) -> Instant {
         if has_unsearched_messages {
             self.poll_deadline.max(self.arrived_at + MIN_SEARCH_TIME)
@@ -73,7 +64,6 @@ impl Waiter {
     }
 }
 
-/// Decrements the broker's count of waiting requests when dropped.
 pub(super) struct WaiterCountGuard(pub(super) Arc<AtomicUsize>);
 
 impl Drop for WaiterCountGuard {
@@ -107,7 +97,6 @@ impl Mailbox {
     }
 }
 
-/// The workers of a broker.
 #[derive(Default)]
 pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
@@ -129,8 +118,8 @@ impl Workers {
         mailboxes.for_each_affected(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
-    /// Makes every worker check access rights again. A worker refuses the waiting requests of consumers that have lost
-    /// access, and stops extending the invisible time of their messages.
+    /// Each worker then refuses the waiting requests of consumers that have lost access, and stops extending the
+    /// invisible time of their messages.
     pub(crate) fn check_rights(&self) {
         for mailbox in self.mailboxes.lock().all() {
             mailbox.post(Job::CheckRights);
@@ -143,7 +132,6 @@ impl Workers {
         }
     }
 
-    /// Reports that a proxy has forwarded the answer that began with this message.
     pub(crate) fn notify_forwarded(&self, (group, topic): (&str, &str), first: DeliveryHandle) {
         if let Some(mailbox) = self.mailboxes.lock().get(group, topic) {
             mailbox.post(Job::Forwarded(first));

@@ -1,24 +1,16 @@
-//! Serves consumer groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A delivered message is
-//! hidden from its group for an *invisible time*. If it is not acknowledged by then, it is redelivered from its
-//! original commit log record. `state/in_flight.rs` tracks the unacknowledged messages.
+//! Serves consumer groups that receive and acknowledge single messages (POP of RocketMQ 5.x). A message that is not
+//! acknowledged in time is redelivered from its original commit log record. Start reading at `worker.rs`.
 //!
-//! | module | what |
-//! |---|---|
-//! | `worker` | one task for each group and topic, which processes their requests serially |
-//! | `take`, `settle` | a worker's two kinds of work: delivering messages, and acknowledging or delaying them |
-//! | `cursors`, `search`, `delivery` | the phases of `take`: updating the group's next offset in each queue, selecting messages, and recording their delivery |
-//! | `service`, `mailbox`, `worker_state` | the workers' shared dependencies, job queues and state |
-//! | `exchange`, `settlement` | the request and result types of `take` and of `settle` |
-//! | `connection`, `queue_ref` | identify a consumer, and a queue of the topic or of the retry topic |
-//! | `due` | when an unacknowledged message may be delivered |
-//! | `read`, `archive_loads` | read messages from the commit log, or from long-term storage |
-//! | `directory` | finds workers by group or topic |
-//! | `holders` | tracks the consumers for which the broker extends invisible times while they are alive |
-//! | `sdk_clients` | tracks whether gRPC clients behind a proxy are alive |
-//! | `recent_answers`, `lost_answers` | requeues messages whose answer has not reached the consumer |
-//! | `priorities` | the order of the queues in a topic of type PRIORITY |
-//! | `limits` | how many messages may be in flight |
-//! | `retries` | delivers the messages of the group's retry topic |
+//! - A *worker* is the task that processes the requests of one group and topic. It reads the topic's queues and those
+//!   of the group's retry topic. It plans steps without a lock, and writes them to the journal if the state is
+//!   unchanged.
+//! - A *waiter* is a receive request that waits for messages. A *search* reads and filters the queues for one waiter,
+//!   and a *round* is one pass over the waiters.
+//! - A pending message is *due* when it may be delivered.
+//! - To *settle* a message is to acknowledge it, change its invisible time, or report its failure.
+//! - A *holder* is a consumer for which the broker *renews* invisible times while it is alive. Holder id 0 means none.
+//! - All topics of a group share one retry topic. A worker that reads a retry of another topic *parks* it: the message
+//!   becomes pending, and is reserved for that topic's worker.
 
 mod archive_loads;
 mod connection;
@@ -53,5 +45,4 @@ pub(crate) use service::ReceiveService;
 pub(crate) use settle::retry_backoff_ms;
 pub(crate) use settlement::{DeliveryHandle, SettleReceiver, SettleResult, Settlement};
 
-/// Maximum number of messages that one request acknowledges.
 pub(crate) const MAX_ACKS_PER_REQUEST: usize = 1 << 16;

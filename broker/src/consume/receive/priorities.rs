@@ -1,6 +1,6 @@
-//! Decides in which order a POP request (a receive with per-message acknowledgement) searches the queues of a topic of
-//! type PRIORITY. Each queue of such a topic is one priority level. A message that POP redelivers stays in its queue,
-//! and so keeps its priority. The request also searches the consumer group's retry topic, whose queues mix priorities.
+//! Decides in which order a request searches the queues of a topic of type PRIORITY. Each queue of such a topic is one
+//! priority level. A redelivered message stays in its queue, and so keeps its priority. The queues of the group's retry
+//! topic mix priorities.
 
 use std::cmp::Reverse;
 
@@ -48,8 +48,7 @@ impl GroupWorker {
     /// The priorities of the messages that a queue of the retry topic would deliver next.
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.service.clock.now_ms();
-        // The reads to make, as (offset, count): one for each message that is due for redelivery, and one for the new
-        // messages, which start at `cursor()`. `due_retries` yields runs of consecutive offsets.
+        // The reads to make, as (offset, count): one for each due message, and one for the new messages.
         let ranges = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
@@ -67,8 +66,7 @@ impl GroupWorker {
                     .ok()?
             })
             .flat_map(|read| read.messages)
-            // All topics of the group share the retry topic. Skip the messages of other topics, for which `park_target`
-            // returns `Some`.
+            // Skip the retries of other topics.
             .filter(|message| self.park_target(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
             .collect()

@@ -1,9 +1,5 @@
-//! `QueueRef` identifies a queue that a POP worker (the task for one group and topic) reads: a queue of its topic, or
-//! of the group's retry topic. Consumers see the retry queues as extra queues of the topic, with high ids.
-//!
-//! `PlannedSteps` collects changes (*steps*) to the group's state in these queues, before they are written to
-//! the *journal*, the broker's log of metadata changes. That state has a *cursor*, the offset of the next new message,
-//! and the *pending* messages, which still await acknowledgement.
+//! Identifies a queue of a worker's topic or of its group's retry topic, and collects the steps planned for these
+//! queues. Consumers see the retry queues as extra queues of the topic, with high ids.
 
 use crate::state::{MAX_QUEUES, Step, Steps};
 
@@ -39,7 +35,6 @@ impl QueueRef {
     }
 }
 
-/// The steps that are not written to the journal yet. Each `Steps` is a list of `(queue id, step)`.
 #[derive(Default)]
 pub(super) struct PlannedSteps {
     pub(super) topic: Steps,
@@ -58,7 +53,7 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// Sorts each queue's `AddPending` steps, which mark messages as pending, before its other steps.
+    /// Sorts each queue's `AddPending` steps before its other steps.
     ///
     /// The steps may span several journal records, and a crash or a snapshot of the state can fall between two records.
     /// If the cursor had then moved past a message that was not pending yet, that message would never be redelivered.

@@ -1,8 +1,8 @@
-//! Reads messages for a POP worker (the task that serves one group and topic), from the commit log or from the archive.
+//! Reads messages for a worker, from the commit log or from the archive.
 //!
-//! A read never blocks on the archive (the long-term storage of old messages), because a proxy treats a broker that
-//! answers a poll late as failed. The read only starts the download. The worker then waits briefly between two searches
-//! of its queues, and meanwhile serves other queues, acknowledgements and timeouts.
+//! A read never blocks on the archive, because a proxy treats a broker that answers a poll late as failed. The read
+//! only starts the download. The worker then waits briefly between two searches of its queues, and meanwhile serves
+//! other queues, acknowledgements and timeouts.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,7 +25,6 @@ pub(super) const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// How long a worker waits for one archive load before it checks its other queues.
 const ARCHIVE_WAIT: Duration = Duration::from_millis(50);
 
-/// The result of reading one queue.
 pub(super) struct QueueRead {
     pub(super) messages: Vec<MessageView>,
     /// The offset at which to continue, after all messages that were examined or no longer exist.
@@ -66,7 +65,6 @@ impl GroupWorker {
             Err(ReadError::WouldBlock)
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
-                // Record the attempt, and let the worker try again unless the load has taken too long.
                 if self.archive_loads.lock().record_attempt((id, offset)) {
                     return Ok(None);
                 }
@@ -112,7 +110,7 @@ impl GroupWorker {
             self.service
                 .archive_reads
                 .load(topic, queue_id, offset, Instant::now() + ARCHIVE_WAIT);
-        // Process acknowledgements while waiting. An error is ignored, because the next search meets it again.
+        // An error is ignored, because the next search meets it again.
         let _ = self.settle_during(loading).await;
     }
 }

@@ -1,13 +1,5 @@
-//! Remembers the answers to POP receive requests that may not have reached their consumers yet. In POP mode, delivered
-//! messages are hidden from the group for an *invisible time*. If an answer is lost, its messages are requeued.
-//!
-//! The worker task of the group and topic detects a loss in three ways, each with a field of `RecentAnswers`:
-//!
-//! - `by_attempt_id`: a client repeats its request with the same attempt id. The messages become due at once.
-//! - `at_proxies`: a gRPC proxy disconnects or hangs before it reports that it has forwarded the answer. The consumer
-//!   may have the messages after all, so a fixed invisible time is respected.
-//! - `unconfirmed`: the record of the delivery does not become durable, so the answer is never sent. The messages
-//!   become due at once.
+//! Remembers the answers that may not have reached their consumers yet, so that `lost_answers.rs` can requeue their
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,8 +8,6 @@ use minimq_remoting::Connection;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::settlement::DeliveryHandle;
 
-/// Maximum number of answers that are remembered by attempt id. A client repeats that id when it retries a receive
-/// request whose answer it did not get.
 pub(super) const MAX_ATTEMPT_IDS: usize = 1024;
 
 /// A proxy that has not forwarded an answer within this time is assumed to hang. A working proxy disconnects a client
@@ -45,16 +35,13 @@ impl Answer {
     }
 }
 
-/// An answer that a proxy has not yet reported as forwarded to its client.
 pub(super) struct ProxiedAnswer {
     pub(super) answer: Answer,
     pub(super) connection: Connection,
-    /// Whether the connection was already closed at the previous periodic check. The answer counts as lost only at the
-    /// second check that finds it closed, because at the first the proxy's report may still be queued for processing.
+    /// Whether the connection was already closed at the previous periodic check.
     pub(super) was_closed: bool,
 }
 
-/// The answers that may turn out to be lost.
 #[derive(Default)]
 pub(super) struct RecentAnswers {
     /// Answers with the attempt ids of their requests, the newest first.
@@ -73,7 +60,6 @@ impl RecentAnswers {
             self.by_attempt_id.truncate(MAX_ATTEMPT_IDS - 1);
             self.by_attempt_id.push_front((id.clone(), answer()));
         }
-        // Requests of gRPC SDK clients come through a proxy.
         if request.sdk_client.is_some()
             && let Some(first) = batch.positions.first()
         {

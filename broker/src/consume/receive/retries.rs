@@ -1,10 +1,9 @@
-//! Delivers a group's retry topic to POP ("receive") consumers. That topic holds replayed dead letters, and messages
-//! that members sent back while they used pull. One worker serves the POP requests of each (group, topic). It also
-//! delivers the retries that were originally sent to its topic, as if they were in extra queues of that topic.
+//! Delivers a group's retry topic to POP consumers. That topic holds replayed dead letters, and messages that members
+//! sent back while they used pull. A worker delivers the retries that were originally sent to its topic, as if they
+//! were in extra queues of that topic.
 //!
 //! All workers of a group share one record of their progress in the retry topic, so the group has an ordinary offset
-//! there and can switch back to pull. A worker that reads a retry of another topic *parks* it: the message is recorded
-//! as unacknowledged, and reserved for that topic's worker.
+//! there and can switch back to pull.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
@@ -98,7 +97,6 @@ impl ReceiveService {
             .in_flight
             .mode(group, topic)
             .unwrap_or_else(by_default);
-        // Return `None` (pull) for a retry topic, whatever is configured.
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 
@@ -113,7 +111,6 @@ impl ReceiveService {
         (0..count).filter(is_unfinished).collect()
     }
 
-    /// The name of a group's retry topic, if any of its queues is unfinished.
     pub(crate) fn unfinished_retry_topic(&self, group: &str) -> Option<String> {
         Some(name::retry_topic(group))
             .filter(|topic| !self.unfinished_retry_queues(group, topic).is_empty())

@@ -1,6 +1,5 @@
-//! Tracks the liveness of SDK clients (RocketMQ 5.x gRPC clients, which reach the broker through a proxy) by counting
-//! their calls. A load balancer may route each call through a different proxy, so no single connection shows whether a
-//! client is alive.
+//! Tracks the liveness of SDK clients by counting their calls. A load balancer may route each call through a different
+//! proxy, so no single connection shows whether a client is alive.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +15,7 @@ type Table = Mutex<HashMap<u64, Weak<SdkClient>>>;
 
 /// A client that waits for messages or holds unacknowledged ones.
 pub(crate) struct SdkClient {
-    /// A broker-assigned number that identifies this client as the holder of unacknowledged messages.
+    /// Identifies this client as a holder.
     pub(super) number: u64,
     /// The number of calls seen. The client counts as alive while this grows.
     pub(super) calls: AtomicU64,

@@ -1,15 +1,11 @@
-//! Settles messages that POP consumers have received: acknowledges them, changes their invisible time, schedules a
-//! retry, or dead-letters them.
-//!
-//! A delivered message is *in flight* until it *ends*, by being acknowledged or dead-lettered. The consumer names it by
-//! a receipt handle. A `PendingRun` holds the delivery time and attempt count of consecutive in-flight messages.
+//! Settles received messages.
 //!
 //! A batch of requests is settled optimistically:
 //!
 //! 1. Plan: check each handle against the in-flight state, without changing that state. A handle of the message's
 //!    latest delivery yields a `Step`, the change to make. Other handles are only counted in the answer.
-//! 2. Write all steps to the journal (the broker's replicated log of metadata changes). If the in-flight state has
-//!    changed since planning began, write nothing and plan again.
+//! 2. Write all steps to the journal. If the in-flight state has changed since planning began, write nothing and plan
+//!    again.
 
 use std::collections::HashSet;
 
@@ -24,12 +20,11 @@ use crate::state::{PendingRun, ReceiptStatus, Step};
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
 
-/// If a dead letter cannot be stored, that is tried again after this time.
+/// When to try again if a dead letter cannot be stored.
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;
 
 impl GroupWorker {
-    /// Processes a batch of settle requests with one journal write, and answers each. A job is (handles, what to do
-    /// with their messages, channel for the answer).
+    /// Processes a batch of settle requests with one journal write, and answers each.
     pub(super) fn settle(&self, jobs: Vec<SettleJob>) {
         if jobs.is_empty() {
             return;
@@ -55,7 +50,6 @@ impl GroupWorker {
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
-            // `write` returns the journal's end offset, or `None` if the state has changed since `version`.
             if let Some(end) = self
                 .write(steps, || self.in_flight_versions() == version)
                 .transpose()
@@ -121,8 +115,7 @@ impl GroupWorker {
         Ok(settled)
     }
 
-    /// The step that applies a settlement to one in-flight message. For a delay or a retry, also stores the new
-    /// handle's times in `settled`.
+    /// For a delay or a retry, this also stores the new handle's times in `settled`.
     fn settlement_step(
         &self,
         handle: DeliveryHandle,
@@ -131,8 +124,6 @@ impl GroupWorker {
         settled: &mut SettleResult,
     ) -> Result<Step, Refusal> {
         let offsets = handle.offset..handle.offset + 1;
-        // An acknowledgement or a dead letter ends the message. The other cases yield a delay and the new attempt
-        // count.
         let (delay_ms, attempts) = match settlement {
             Settlement::Acknowledge => return Ok(Step::End(offsets)),
             Settlement::Delay {
@@ -177,7 +168,6 @@ impl GroupWorker {
             offsets,
             due_ms,
             attempts,
-            // No holder: the broker stops renewing the invisible time automatically.
             holder: 0,
         })
     }
@@ -200,7 +190,6 @@ impl GroupWorker {
         Ok(Step::End(offset..offset + 1))
     }
 
-    /// Logs that a dead letter could not be stored, and returns the step that schedules another try.
     pub(super) fn postpone_dead_letter(
         &self,
         offset: i64,

@@ -1,6 +1,4 @@
-//! The types for *settling* messages that a POP consumer has received: acknowledging them, changing their invisible
-//! time, or reporting a failure. In POP mode, the broker hides a delivered message from the group for its *invisible
-//! time*, and then redelivers it unless it was acknowledged.
+//! The request and the result of settling messages.
 
 use tokio::sync::oneshot;
 
@@ -14,13 +12,11 @@ pub(crate) struct DeliveryHandle {
     pub(crate) pop_ms: i64,
 }
 
-/// What the consumer wants done with the messages.
 pub(crate) enum Settlement {
     Acknowledge,
     /// Keep the messages invisible for `ms` from now.
     Delay {
         ms: i64,
-        /// Whether the delivery counts as an attempt.
         counts_as_attempt: bool,
     },
     /// Processing has failed: redeliver after a backoff, or dead-letter if no retry is left.
@@ -29,16 +25,13 @@ pub(crate) enum Settlement {
         ms: Option<i64>,
         /// The retry limit, or `None` to use the group's.
         max_retries: Option<i32>,
-        /// The consumer's description of the failure.
         why: Option<String>,
     },
 }
 
-/// The result of a settle request.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SettleResult {
-    /// The commit log offset at which the settlement's journal records (the broker's metadata records) end. The
-    /// settlement is durable once the log is durable up to this offset.
+    /// The settlement is durable once the commit log is durable up to this offset.
     pub(crate) journal_end: i64,
     /// The number of handles whose message needs no more delivery, for example because it was already acknowledged.
     pub(crate) already_finished: usize,
@@ -70,12 +63,10 @@ impl SettleResult {
     }
 }
 
-/// A job to settle messages, and where its answer goes.
 pub(crate) type SettleJob = (
     Vec<DeliveryHandle>,
     Settlement,
     oneshot::Sender<Result<SettleResult, Refusal>>,
 );
 
-/// Where the outcome of a settlement arrives.
 pub(crate) type SettleReceiver = oneshot::Receiver<Result<SettleResult, Refusal>>;

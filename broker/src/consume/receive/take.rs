@@ -1,12 +1,6 @@
-//! One attempt of a POP worker (the task for one group and topic) to answer a POP ("receive") request: validates the
-//! request, orders the queues, searches them, and delivers the messages found.
-//!
-//! A group's *cursor* in a queue is the next offset that it has not read. Messages before the cursor that are not
-//! acknowledged yet are *pending*, and their number is limited.
-//!
-//! A search only plans: its `delivery` has the selected messages and the *steps*, the changes to cursors and pending
-//! messages. `deliver` then applies the plan. A search can make progress without selecting a message, for example by
-//! moving a cursor past messages that a filter drops.
+//! One attempt of a worker to answer a receive request: validates it, orders the queues, searches them, and delivers
+//! the messages found. A search can make progress without selecting a message, for example by moving a cursor past
+//! messages that a filter drops.
 
 use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
@@ -23,7 +17,6 @@ use super::queue_ref::QueueRef;
 use super::search::{Search, SearchLimits, SearchOutcome};
 use super::worker_state::GroupWorker;
 
-/// The result of one attempt.
 pub(super) enum TakeOutcome {
     Messages(ReceivedBatch),
     /// No message yet, but the search is incomplete and should be repeated at once.
@@ -32,7 +25,6 @@ pub(super) enum TakeOutcome {
     Nothing,
 }
 
-/// One pass of a worker over its waiting requests.
 #[derive(Clone, Copy)]
 pub(super) struct Round {
     /// When the searches of this round must pause.
@@ -42,7 +34,6 @@ pub(super) struct Round {
     pub(super) queues_initialized: bool,
 }
 
-/// The queues to search, in order, and the search's limits.
 struct SearchPlan {
     queues: Vec<QueueRef>,
     limits: SearchLimits,
@@ -69,8 +60,6 @@ impl GroupWorker {
         })
     }
 
-    /// Searches the queues once for a request, and marks the messages found as in flight. `grant` is the reserved
-    /// quota, if one applies.
     pub(super) async fn take(
         &mut self,
         request: &ReceiveRequest,
@@ -111,9 +100,8 @@ impl GroupWorker {
             }
             return Ok(TakeOutcome::Messages(batch));
         }
-        // Nothing was delivered. `NoServer` means that no filter server could evaluate messages, which affects all
-        // queues. `Refused` is the failure of one queue. It is normally reported only once the search is complete,
-        // since other queues may still have messages.
+        // A missing filter server affects all queues. The failure of one queue is normally reported only once the
+        // search is complete, since other queues may still have messages.
         match (error, retry_error) {
             (Some(NoVerdict::NoServer(refusal)), _) => {
                 // Refuse all waiting requests, or each would wait for the missing filter server in turn.
@@ -163,8 +151,6 @@ impl GroupWorker {
             ));
         }
         let requested_queue = request.queue_id.map(QueueRef::Topic);
-        // Create missing cursors, unless this round has already done so and the request names a queue that has its
-        // cursor.
         if !round.queues_initialized
             || requested_queue.is_none_or(|id| self.with_queue(id, |_| ()).is_none())
         {
@@ -214,7 +200,6 @@ impl GroupWorker {
         })
     }
 
-    /// Warns once if a group consumes a FIFO topic without ordering.
     fn warn_if_unordered(&self, is_in_order: bool) {
         let mut unordered = self.service.workers.unordered.lock();
         let names = (self.group.clone(), self.topic.clone());

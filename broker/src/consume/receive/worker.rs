@@ -1,21 +1,6 @@
-//! The event loop of a POP worker. Each group and topic has one worker task, which processes receive and settle
-//! (acknowledge, delay, retry) requests serially, so that no message is handed out twice. It is spawned on demand and
-//! ends when idle. Acknowledgements that arrive while it works are batched into one journal record; while it waits for
-//! a filter server, it processes them at once.
-//!
-//! - The *journal* is the broker's replicated log of metadata changes, including which messages are in flight.
-//! - A *waiter* is a receive request that waits for messages. A *search* reads and filters the queues for one waiter,
-//!   and a *round* is one pass over the waiters.
-//! - A *holder* is a consumer whose messages' invisible times the worker renews automatically.
-//! - A request with `sdk_client` comes from a gRPC client through a proxy.
-//!
-//! Messages become invisible before the answer that carries them reaches the consumer. The worker remembers recent
-//! answers (`answers`), so that it can requeue the messages of a lost one. It learns of a loss in three ways:
-//!
-//! 1. A client repeats its request with the same attempt id.
-//! 2. A proxy disconnects or hangs before it reports that it has passed the answer on (`Job::Forwarded`).
-//! 3. An ordered delivery is held back until its journal record is durable (`Job::Confirmed`), and that wait fails
-//!    (`Job::Withheld`).
+//! The event loop of a worker. It processes requests serially, so that no message is handed out twice. It is spawned on
+//! demand and ends when idle. Acknowledgements that arrive while it works are batched into one journal record; while it
+//! waits for a filter server, it processes them at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -182,8 +167,6 @@ impl GroupWorker {
         }
     }
 
-    /// The event loop. Each pass handles the posted jobs, checks for dead consumers, serves the waiting requests,
-    /// answers those that have timed out, and sleeps until there is more to do.
     async fn run(mut self) {
         let stopping = self.service.stopping.clone();
         let mut last_poll = Instant::now();
@@ -241,8 +224,6 @@ impl GroupWorker {
                     return self.unregister(&mut mailboxes);
                 }
             }
-            // The worker is needed while requests wait, while it renews the invisible times of consumers (`holders`),
-            // or while an answer may still turn out to be lost.
             is_idle =
                 self.waiters.is_empty() && self.holders.is_empty() && self.answers.are_all_sent();
             if has_more_to_search && !self.waiters.is_empty() {
@@ -250,8 +231,6 @@ impl GroupWorker {
                 tokio::task::yield_now().await;
                 continue;
             }
-            // Sleep until a notification or the next poll. If requests are waiting, also wake when a message becomes
-            // due, a request times out, or a quota allows more.
             let mut due_ms = None;
             self.for_each_queue(|_, queue| {
                 due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
@@ -296,9 +275,8 @@ impl GroupWorker {
         self.waiters.push_back(waiter);
     }
 
-    /// Runs one round over the waiting requests, and answers those that get messages or a refusal. If a request exceeds
-    /// a quota, it keeps waiting, and all requests of its account are skipped (`throttled`) until the quota allows
-    /// more.
+    /// If a request exceeds a quota, it keeps waiting, and all requests of its account are skipped (`throttled`) until
+    /// the quota allows more.
     ///
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
@@ -368,7 +346,6 @@ impl GroupWorker {
                     index += 1;
                 }
                 Ok(TakeOutcome::Messages(batch)) => {
-                    // Remember the answer, so that its messages can be requeued if it never reaches the consumer.
                     self.answers.add(&waiter.request, &batch);
                     if waiter.request.auto_renew {
                         self.add_holder(
@@ -453,7 +430,6 @@ impl GroupWorker {
         self.release(consumer, Departure::Left);
     }
 
-    /// Answers the requests that have timed out, or all of them if the broker is stopping.
     fn expire_waiters(&mut self, now: Instant, has_more_to_search: bool) {
         if self.service.stopping.is_cancelled() {
             return self.refuse_all(&Refusal::unavailable(

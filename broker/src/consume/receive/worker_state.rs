@@ -1,6 +1,4 @@
-//! The state of a POP worker, the task that serves all receive and acknowledge requests of one group and topic. Also
-//! its accessors for each queue's *in-flight state*: which messages were delivered but not yet acknowledged. The event
-//! loop is in `worker`.
+//! The state of a worker, and its access to the in-flight state of its queues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,18 +24,15 @@ pub(super) struct GroupWorker {
     pub(super) group: Arc<str>,
     pub(super) topic: Arc<str>,
     pub(super) retry_topic: Arc<str>,
-    /// The hash of `topic`. It marks the messages in the group's shared retry topic that are reserved for this worker.
     pub(super) topic_hash: TopicHash,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) waiters: VecDeque<Waiter>,
-    /// Earliest deadline of the waiting long polls.
     pub(super) next_timeout: Instant,
     /// The index of the queue at which the next search through all queues begins.
     pub(super) next_queue: usize,
     /// The accounts whose requests wait for a quota, and until when.
     pub(super) throttled: Vec<(Rights, Instant)>,
-    /// The consumers for which the broker automatically extends the invisible time of delivered messages. The key is
-    /// the id by which the in-flight state names a message's consumer.
+    /// By holder id.
     pub(super) holders: HashMap<u32, Holder>,
     pub(super) answers: RecentAnswers,
     pub(super) stats_cache: GetCache,
@@ -56,7 +51,6 @@ impl GroupWorker {
         mailboxes.remove(&self.group, &self.topic, &self.mailbox);
     }
 
-    /// Resolves a reference to one of this worker's queues to its topic name and queue id.
     pub(super) fn topic_and_queue_id(&self, id: QueueRef) -> (&Arc<str>, i32) {
         match id {
             QueueRef::Topic(id) => (&self.topic, id),
@@ -64,7 +58,7 @@ impl GroupWorker {
         }
     }
 
-    /// Calls `read` with a queue's in-flight state. Returns `None` if the group does not consume that queue by POP.
+    /// Returns `None` if the group does not consume that queue by POP.
     pub(super) fn with_queue<R>(
         &self,
         id: QueueRef,

@@ -1,10 +1,9 @@
-//! Creates, replays and discards a group's dead letters, and tracks which of them are "handled": already replayed or
-//! discarded by an operator.
+//! Creates, replays and discards a group's dead letters, and tracks which of them are handled.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start takes the place of
 //! the queue id, and its end that of the offset. So the ranges are replicated, outlive the commit log's files, and are
-//! deleted with their topic. That table is written through the *journal*, the metadata records in the commit log.
+//! deleted with their topic.
 //!
 //! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5`, `7 → 8`, and `ANCHOR_KEY →` the
 //! commit log offset of letter 7.
@@ -67,7 +66,7 @@ impl<'b> DeadLetterQueue<'b> {
                 let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
                     Some(at) => at == anchor,
                     // The letter cannot be found, so there is nothing to compare. Trust the ranges if its offset is
-                    // still within the queue: the letter may just have been corrupt, and left out when the queue was
+                    // still within the queue: the letter may just have been damaged, and left out when the queue was
                     // archived.
                     None => readable.contains(&(last.end - 1)),
                 };
@@ -99,13 +98,11 @@ impl<'b> DeadLetterQueue<'b> {
         near.unwrap_or_default()
     }
 
-    /// The start of the stored range that ends at this offset.
     fn start_of_range_ending_at(&self, offset: i64) -> Option<i64> {
         let before = self.handled_near(offset..offset).pop()?;
         (before.end == offset).then_some(before.start)
     }
 
-    /// The letters among these offsets that are not handled.
     fn unhandled(&self, among: &Range<i64>) -> Vec<Range<i64>> {
         let among = among.start.max(self.readable.start)..among.end.min(self.readable.end);
         Ranges::from_iter(self.handled_near(among.clone())).gaps(among)
@@ -121,7 +118,6 @@ impl<'b> DeadLetterQueue<'b> {
     fn mark_handled(self, new: Vec<Range<i64>>) -> Result<i64, Refusal> {
         let retries = self.retries;
         let mut new = Ranges::from_iter(new);
-        // There is nothing to record.
         if new.end() == 0 {
             return Ok(retries.log.writer()?.end());
         }
@@ -182,7 +178,6 @@ impl<'b> DeadLetterQueue<'b> {
     }
 }
 
-/// Whether a group's dead letter at this queue offset is unhandled.
 pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Result<bool, Refusal> {
     let topic = name::dlq_topic(group);
     let last = retries
@@ -223,7 +218,6 @@ impl Retries {
         })
     }
 
-    /// Redelivers a dead letter to its group, through the group's retry topic.
     fn replay(&self, group: &str, position: MessagePosition<'_>) -> Result<PendingChange, Refusal> {
         self.refuse_without_retry_queues(group)?;
         self.send_back(&self.redelivery(group, position)?)
@@ -266,7 +260,6 @@ impl Retries {
         Ok(DeadLetterQueue::open(self, group)?.unhandled(&(0..i64::MAX)))
     }
 
-    /// Whether a group's dead letter at this queue offset is unhandled.
     pub(crate) fn is_unhandled_letter(&self, group: &str, offset: i64) -> Result<bool, Refusal> {
         is_unhandled(self, group, offset)
     }
@@ -300,9 +293,8 @@ impl Retries {
         )))
     }
 
-    /// Replays or discards dead letters. Returns a handle for waiting until that is durable, and the number of letters.
-    /// Replayed copies are appended before the record that marks them as handled, so a crash or a failover may
-    /// duplicate a replay but loses none.
+    /// Replays or discards dead letters. Returns their number too. Replayed copies are appended before the record that
+    /// marks them as handled, so a crash or a failover may duplicate a replay but loses none.
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,

@@ -1,8 +1,5 @@
-//! Handles messages that a consumer group has failed to process.
-//!
-//! - `send_back`: copies a failed message to the group's retry topic or dead-letter topic.
-//! - `dead_letters`: replays or discards dead letters at an operator's request.
-//! - `recent_letters`: caches each group's latest dead letters, so that a message is not dead-lettered twice.
+//! Handles messages that a consumer group has failed to process. A *letter* is a dead letter. It is *handled* once an
+//! operator has replayed or discarded it. A dead-letter topic has a single queue, with id 0.
 
 mod dead_letters;
 mod recent_letters;
@@ -27,14 +24,11 @@ use crate::statistics::Stats;
 pub(crate) use recent_letters::RecentLetters;
 pub(crate) use send_back::{Attempts, SendBack};
 
-/// The service for retries and dead letters.
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,
-    /// This broker's names and addresses.
     pub(crate) identity: Arc<Identity>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
-    /// Reads messages from the archive (tiered storage) after they have left the commit log.
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) groups: Arc<GroupTable>,
@@ -44,8 +38,7 @@ pub(crate) struct Retries {
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
     /// Held while an operator replays or discards dead letters, or moves a group's offset in a queue (which can
-    /// dead-letter the skipped message). Keeps concurrent requests from copying the same message. The rank is the
-    /// mutex's position in the lock order.
+    /// dead-letter the skipped message). Keeps concurrent requests from copying the same message.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
     pub(crate) is_replaying: AtomicBool,

@@ -1,6 +1,6 @@
-//! Deduplicates dead letters ("letters" below). A message can be dead-lettered twice when a consumer repeats a request
-//! or a pull, or when a crash or failover loses the record that marked it as finished. A cache of each group's latest
-//! letters detects that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
+//! Deduplicates dead letters. A message can be dead-lettered twice when a consumer repeats a request or a pull, or when
+//! a crash or failover loses the record that marked it as finished. A cache of each group's latest letters detects
+//! that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
 //!
 //! A letter is created in one of two ways, and each looks up the cache by its own hash:
 //!
@@ -8,8 +8,7 @@
 //! - `find_letter_for_copy`: a consumer sends a copy of the message. The copy has another born time and host, and so
 //!   another fingerprint. It is looked up by `id_hash`, and then compared in full.
 //!
-//! Only an unhandled letter suppresses a new one. A letter is *handled* once an operator has replayed or discarded it.
-//! A dead-letter topic has a single queue, with id 0.
+//! Only an unhandled letter suppresses a new one.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -32,7 +31,6 @@ use crate::log::records::{
 use super::Retries;
 use super::dead_letters::is_unhandled;
 
-/// Maximum number of cached letters for each group.
 const MAX_CACHED_LETTERS: usize = 1024;
 /// Maximum bytes of letters that are read to rebuild a group's cache after a start or a failover.
 const MAX_REBUILD_BYTES: usize = 32 << 20;
@@ -52,7 +50,6 @@ struct LetterCache {
 struct Entry {
     fingerprint: u64,
     id_hash: u64,
-    /// Where the letter is in the log.
     log_range: Range<i64>,
 }
 
@@ -131,13 +128,11 @@ impl LetterCache {
     fn catch_up(&mut self, retries: &Retries, topic: &str) -> Result<(), Refusal> {
         let store = &retries.store;
         let end = store.log_store().next_queue_offset(topic, 0).get();
-        // The queue has shrunk, so the cached entries are no longer valid.
         if end < self.next_queue_offset {
             *self = Self::default();
         }
-        // A letter is appended to the commit log first, and later *dispatched*: added to the consume queue. Read the
-        // dispatch position before the queue's range, so that each letter is either in that range or in the log after
-        // the position.
+        // Read the dispatch position before the queue's range, so that each letter is either in that range or in the
+        // log after the position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
         let local = TieredQueue::of(store, topic, 0).local();
@@ -171,8 +166,8 @@ impl LetterCache {
 }
 
 impl Retries {
-    /// Calls `append`, unless the group already has a letter of this message that was neither replayed nor discarded.
-    /// `properties` are those of the new letter. Returns the letter's end offset in the commit log.
+    /// Calls `append`, unless the group already has an unhandled letter of this message. `properties` are those of the
+    /// new letter. Returns the letter's end offset in the commit log.
     pub(crate) fn store_letter_once(
         &self,
         group: &str,
@@ -277,7 +272,7 @@ impl Retries {
         // applied.
         let _writer = self.log.writer()?;
         // An undispatched letter cannot have been handled. A dispatched one must still be the letter at its queue
-        // offset, and be neither replayed nor discarded.
+        // offset, and be unhandled.
         Ok(at >= self.store.dispatcher().position().get()
             || local_log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
                 && is_unhandled(self, group, offset)?)

@@ -26,12 +26,11 @@ use super::Retries;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const NO_DELAY: i32 = 0;
 
-/// A request to retry or dead-letter a message for a group.
 pub(crate) struct SendBack<'s> {
     pub(crate) group: &'s str,
     /// The message's commit log offset.
     pub(crate) offset: i64,
-    /// If the message has left the commit log, the archive (long-term storage) of this topic is searched first.
+    /// If the message has left the commit log, the archive of this topic is searched first.
     pub(crate) likely_topic: Option<&'s str>,
     /// The delay level of the retry. 0 derives it from the number of attempts, and a negative level makes the message a
     /// dead letter.
@@ -40,7 +39,6 @@ pub(crate) struct SendBack<'s> {
     pub(crate) max_reconsume_times: Option<i32>,
     /// RocketMQ's `unitMode` flag, which only affects the system flag of the retry topic.
     pub(crate) unit_mode: bool,
-    /// Why processing has failed.
     pub(crate) error: Option<&'s str>,
     pub(crate) attempts: Attempts,
 }
@@ -75,11 +73,8 @@ impl Attempts {
 }
 
 impl Retries {
-    /// Checks the permissions, reads the original message, chooses between a retry and a dead letter, and appends the
-    /// copy. Returns a handle with which the caller can wait until the copy is durable.
     pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
         let attempts = request.attempts;
-        // The flush and replication requirements for the copy.
         let durability = match attempts {
             // The group cannot get past the message until this copy is stored. So if the master accepts sends without a
             // slave, it stores the copy without one too.
@@ -184,7 +179,6 @@ impl Retries {
             destination,
         };
         let properties = copy.fit_properties_or_reroute(self);
-        // Store the copy. The result is durable once the log meets the requirements up to the copy's end offset.
         Ok(durability.for_change_ending_at(self.store_copy(&copy, &properties)?))
     }
 
@@ -245,14 +239,9 @@ impl Retries {
     }
 }
 
-/// Where the copy of a message goes.
 #[derive(Clone, Copy)]
 enum Destination {
-    /// To a queue of the group's retry topic, after the delay of a level.
-    Retry {
-        queue_id: i32,
-        level: i32,
-    },
+    Retry { queue_id: i32, level: i32 },
     DeadLetter,
 }
 
@@ -272,7 +261,6 @@ impl Destination {
     }
 }
 
-/// The copy of a message that is delivered again.
 struct Redelivery<'c> {
     request: &'c SendBack<'c>,
     message: &'c MessageView,
@@ -280,7 +268,6 @@ struct Redelivery<'c> {
 }
 
 impl Redelivery<'_> {
-    /// The topic of the destination.
     fn target_topic(&self) -> String {
         match self.destination {
             Destination::Retry { .. } => name::retry_topic(self.request.group),

@@ -1,10 +1,7 @@
-//! The part of a POP search that reads new messages, from the group's *cursor* (its next unread offset in a queue) on.
-//! A message behind the cursor that the group still has to acknowledge is *pending*.
+//! The part of a search that reads new messages, from the cursor on.
 //!
 //! Each new message is selected for delivery, dropped by a filter, or made pending without a delivery. The last happens
-//! if it must wait for earlier messages of its message group (ordering key), or if it is a retry from another topic,
-//! which is *parked* for that topic's worker. The search only plans these state changes (*steps*); they are written
-//! afterwards.
+//! if it must wait for earlier messages of its message group, or is parked.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -31,7 +28,6 @@ const MAX_BLOCKED_MESSAGES: i64 = 10_000;
 /// The batch size for ordered delivery, however few messages are requested, since most of those read may have to wait.
 const ORDERED_BATCH_SIZE: usize = 32;
 
-/// How far a search has come in one queue.
 struct QueueScan {
     id: QueueRef,
     cursor: i64,
@@ -42,8 +38,8 @@ struct QueueScan {
 }
 
 impl Search<'_> {
-    /// Reads batches from a queue's cursor on, until the queue ends, the answer is full, a limit on pending
-    /// (unacknowledged) messages is reached, or the time slice is over.
+    /// Reads batches from a queue's cursor on, until the queue ends, the answer is full, a limit on pending messages is
+    /// reached, or the time slice is over.
     pub(super) async fn find_fresh(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
         let scan = self.worker.with_queue(id, |queue| QueueScan {
             id,
@@ -60,7 +56,6 @@ impl Search<'_> {
         if scan.cursor >= end {
             return Ok(());
         }
-        // The result is valid only if the cursor has not moved by the time it is written.
         self.outcome
             .delivery
             .preconditions
@@ -96,7 +91,6 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// How many more messages may become pending under the in-flight limits.
     fn remaining_capacity(&self) -> i64 {
         self.limits.pending_capacity - self.outcome.delivery.newly_pending
     }
@@ -118,7 +112,7 @@ impl Search<'_> {
         }
     }
 
-    /// Reads and processes one batch. Returns the offset of the first unprocessed message.
+    /// Returns the offset of the first unprocessed message.
     async fn scan_batch(&mut self, scan: &mut QueueScan) -> Result<i64, NoVerdict> {
         let Self {
             worker, request, ..
@@ -135,7 +129,6 @@ impl Search<'_> {
         };
         let count = count.min(self.remaining_capacity() as usize);
         let (topic, _) = worker.topic_and_queue_id(scan.id);
-        // Read more than `count` if the group's deployed filter usually drops some.
         let to_read = worker
             .service
             .filters

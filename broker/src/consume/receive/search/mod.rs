@@ -1,14 +1,8 @@
-//! Finds the messages for one receive request (RocketMQ's POP): unacknowledged messages that are due for redelivery
-//! (`redelivery`), and new ones (`fresh`). A search runs in the `GroupWorker` of one consumer group and topic. It only
-//! plans changes to the group's delivery state, as `Step`s, which the caller then persists.
-//!
-//! `Search::run` visits the queues in turn, and runs both submodules on each. They use this file's helpers in this
-//! order: `read` fetches a batch, `truncate_to_authorized` checks access, `apply_filter` gives each message a
-//! `Verdict`, and `select` adds a kept message to the answer.
+//! Finds the messages for one receive request: due ones (`redelivery`) and new ones (`fresh`). A search only plans
+//! steps, which the caller then writes.
 //!
 //! A search has one deadline for all its reads and calls to filter servers. At the deadline it returns what it has, and
-//! the queue at which the next search resumes. Within a queue, the next search continues at the group's cursor: the
-//! offset from which new messages are read.
+//! the queue at which the next search resumes.
 
 mod fresh;
 mod redelivery;
@@ -30,22 +24,18 @@ use super::queue_ref::QueueRef;
 use super::read::{MAX_ANSWER_BYTES, QueueRead};
 use super::worker_state::GroupWorker;
 
-/// The limits and rules of a search.
 #[derive(Clone, Copy)]
 pub(super) struct SearchLimits {
     pub(super) deadline: Instant,
     pub(super) max_count: usize,
-    /// How many more messages may be pending, that is, tracked individually until they are acknowledged.
     pub(super) pending_capacity: i64,
     pub(super) max_attempts: i64,
     pub(super) is_in_order: bool,
     pub(super) is_by_priority: bool,
 }
 
-/// The result of a search.
 #[derive(Default)]
 pub(super) struct SearchOutcome {
-    /// The selected messages and the planned steps.
     pub(super) delivery: Delivery,
     /// Another search may find more at once.
     pub(super) has_more: bool,
@@ -57,24 +47,19 @@ pub(super) struct SearchOutcome {
     pub(super) error: Option<NoVerdict>,
 }
 
-/// What becomes of a message that was read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Kept,
-    /// The filter that is attached to the group, and runs on a filter server, rejects the message.
+    /// The group's deployed filter rejects the message.
     Dropped,
-    /// The message is a retry of another topic. All topics of a group share one retry topic, so the message is set
-    /// aside ("parked") for the worker of its own topic.
     Parked(TopicHash),
 }
 
-/// A search in progress.
 pub(super) struct Search<'w> {
     worker: &'w GroupWorker,
     request: &'w ReceiveRequest,
     limits: SearchLimits,
     outcome: SearchOutcome,
-    /// The size of the chosen messages.
     selected_bytes: usize,
     started: Instant,
     /// The first read ignores the deadline, so that an overloaded broker still makes progress.
@@ -150,7 +135,6 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
-    /// How many more messages fit into the answer.
     fn remaining_count(&self) -> usize {
         if self.selected_bytes < MAX_ANSWER_BYTES {
             self.limits
@@ -225,17 +209,13 @@ impl<'w> Search<'w> {
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
         let worker = self.worker;
         let filters = &worker.service.filters;
-        // Without a deployed filter, the first `max_kept` messages are kept.
         let mut kept = vec![true; max_kept];
         if filters.applies_to_group(&worker.group) {
-            // Filter only the messages of this worker's topic. For a retry of another topic, `park_target` returns that
-            // topic.
             let own_messages = messages
                 .iter()
                 .filter(|message| worker.park_target(queue_ref, message).is_none());
             let own_messages = Arc::new(Vec::from_iter(own_messages.cloned()));
             let call = filters.apply(&worker.group, &own_messages, max_kept, self.limits.deadline);
-            // The worker processes acknowledgements while it waits for the filter server.
             kept = worker.settle_during(call).await?;
             // No verdict at all means that the deadline has passed.
             self.is_out_of_time |= kept.is_empty() && !own_messages.is_empty();

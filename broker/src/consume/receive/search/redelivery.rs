@@ -1,11 +1,4 @@
-//! Redelivery for POP consumers. For each receive request, a worker (one per consumer group and topic) searches the
-//! queues and plans state changes (`Step`s). This part handles pending (unacknowledged) messages that are due, because
-//! their invisible time has expired. Each is renewed (kept invisible for its live consumer), redelivered, dead-lettered
-//! or dropped.
-//!
-//! Pending messages are tracked as `PendingRun`s, ranges of consecutive offsets with the same state. `Step::End` stops
-//! tracking them. All topics of a group share one retry topic, so a worker "parks" a retry of another topic: it leaves
-//! it pending for that topic's worker.
+//! The part of a search that handles due messages. Each is renewed, redelivered, dead-lettered, parked or dropped.
 
 use std::ops::Range;
 
@@ -27,8 +20,6 @@ const RENEWAL_MS: i64 = 20_000;
 const MAX_RENEWAL_AGE_MS: i64 = 3 * 3_600_000;
 
 impl Search<'_> {
-    /// Plans the renewal or redelivery of a queue's due runs. Nothing in their state changes yet: the planned steps are
-    /// written after the search, provided that each run is still as it was seen here (`Precondition`).
     pub(super) async fn process_due_runs(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         let now_ms = self.worker.service.clock.now_ms();
         let due = self.due_runs(queue_ref, now_ms);
@@ -40,8 +31,6 @@ impl Search<'_> {
                 run,
             });
             let offsets = start..start + i64::from(run.len);
-            // A consumer can ask the broker to keep its messages invisible while it is alive. `holders` has those
-            // consumers, so this run's consumer is still working on it.
             if self.worker.holders.contains_key(&run.holder)
                 && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
@@ -87,7 +76,6 @@ impl Search<'_> {
         due.unwrap_or_default()
     }
 
-    /// Reads the messages of a due run, and selects, dead-letters, drops or parks each.
     async fn redeliver(
         &mut self,
         queue_ref: QueueRef,
@@ -102,7 +90,7 @@ impl Search<'_> {
         };
         messages.retain(|message| offsets.contains(&message.queue_offset()));
         let found: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
-        // Stop tracking the offsets that the read passed without finding a message: those were deleted or are corrupt.
+        // Stop tracking the offsets that the read passed without finding a message: those were deleted or are damaged.
         for offset in
             (offsets.start..next.min(offsets.end)).filter(|offset| !found.contains(offset))
         {
