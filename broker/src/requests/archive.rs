@@ -1,5 +1,4 @@
-//! Admin requests for the archive, the tiered storage that keeps messages after they have left the commit log (codes
-//! 31071 to 31075).
+//! Admin requests for the archive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +24,7 @@ fn require_topic(broker: &Broker, topic: Option<&str>) -> Result<(), Refusal> {
     }
 }
 
-/// Returns the archive's status and each topic's retention (code 31071). Uses only local state, so it works during an
-/// outage of the archive.
+/// Uses only local state, so it works during an outage of the archive.
 pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetArchiveStatusRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;
@@ -80,7 +78,7 @@ fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> 
     Ok(first_times.into_iter().min())
 }
 
-/// Verifies the archived data (code 31072). `header.after` continues from where an earlier answer stopped.
+/// `header.after` continues from where an earlier answer stopped.
 pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: VerifyArchiveRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;
@@ -89,11 +87,11 @@ pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(verified.to_wire()))
 }
 
-/// Makes this broker take over an existing archive, for example after its store was lost (code 31073).
+/// Makes this broker take over an existing archive, for example after its store was lost.
 pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     let adopted = broker.archiver.adopt().await;
     // Adoption can raise a topic's retention at this broker, even if it then fails. So before checking its result, copy
-    // any longer retentions to the catalog (the cluster-wide settings).
+    // any longer retentions to the catalog.
     broker
         .catalog
         .raise_retention(broker.catalog.longer_local_retentions())
@@ -101,14 +99,13 @@ pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(adopted?.to_wire()))
 }
 
-/// Lists, and optionally removes, the archive's objects that nothing refers to (code 31074).
 pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ArchiveOrphansRequest = request.header()?;
     let orphans = Handle::current().block_on(broker.archiver.orphans(header.remove))?;
     Ok(success(request).with_body(orphans.to_wire()))
 }
 
-/// Brings back expired messages that are still in the archive, optionally raising the topic's retention (code 31075).
+/// Brings back expired messages that are still in the archive, optionally raising the topic's retention.
 pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: RecoverExpiredRequest<'_> = request.header()?;
     broker.metadata.check_name(header.topic)?;

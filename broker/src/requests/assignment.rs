@@ -1,5 +1,5 @@
 //! Server-side rebalancing for consumers of RocketMQ 5.x. A consumer asks which queues it should read, and whether in
-//! pull or in pop (receive) mode (code 400). An operator sets that mode (code 401).
+//! pull or in pop mode. An operator sets that mode.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,6 @@ use super::settings::SettingChange;
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Parses a request that sets a group's mode for a topic (code 401).
 pub(super) fn parse_set_mode(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     let requested = SetModeRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
@@ -48,7 +47,6 @@ pub(super) fn parse_set_mode(_: &Broker, request: &Command) -> Result<SettingCha
     })
 }
 
-/// Asks all name servers for the topic's route, and returns the first successful answer.
 async fn route_of(broker: &Broker, topic: &str) -> Option<TopicRouteData> {
     let ask = async |addr: String| {
         let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
@@ -134,9 +132,7 @@ fn assigned_queues(
             queues.dedup();
             return Some(queues);
         }
-        // Pop mode with more members than queues: each member gets one queue.
         Some(_) if members > queues.len() => BTreeSet::from([member % queues.len()]),
-        // The member's own queues and, in pop mode, those of the next `share` members.
         share => (0..=share.unwrap_or(0))
             .flat_map(|next| {
                 allocate_queues(
@@ -156,8 +152,7 @@ fn assigned_queues(
     )
 }
 
-/// Answers with the client's queues (code 400). This waits for the name servers, so it runs in its own task, outside
-/// the concurrency limit for admin requests.
+/// This waits for the name servers, so it runs in its own task, outside the concurrency limit for admin requests.
 pub(crate) fn query_assignment(
     cx: &mut RequestContext<'_, '_>,
     request: Command,

@@ -16,7 +16,6 @@ use crate::services::Broker;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One member's progress in one topic.
 struct MemberProgress {
     topic: String,
     group: String,
@@ -27,7 +26,7 @@ struct MemberProgress {
 pub(super) struct BroadcastOffsets(Vec<MemberProgress>);
 
 impl BroadcastOffsets {
-    /// Queries the members for the topics that pass `includes_topic`. Blocks until all have answered or timed out.
+    /// Blocks until all members have answered or timed out.
     pub(super) fn ask(broker: &Broker, includes_topic: impl Fn(&str) -> bool) -> Self {
         let mut queries = Vec::new();
         for group_name in broker.clients.consumer_groups() {

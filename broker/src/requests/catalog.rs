@@ -1,6 +1,5 @@
-//! Admin requests about the membership of this broker set (a master and its slaves) in the catalog, the cluster-wide
-//! settings that the name servers keep. To join, `mqadmin` exports the set's local settings, merges them into the
-//! catalog, and sends a join request. From then on the set *follows* the catalog: it applies the catalog's changes.
+//! Admin requests about this broker set's membership in the catalog. To join, `mqadmin` exports the set's local
+//! settings, merges them into the catalog, and sends a join request.
 
 use std::sync::Arc;
 
@@ -15,8 +14,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Handles `GET_CATALOG_STANDING`: reports whether this broker follows the catalog, and which entries it has not
-/// applied yet (`pending`). Entries that the requester may not see are omitted.
+/// Reports whether this broker follows the catalog, and which entries it has not applied yet.
 pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut report = broker.catalog.report();
     report.pending.retain(|key, _| match Kind::split(key) {
@@ -28,7 +26,7 @@ pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(report.to_wire()))
 }
 
-/// Handles `GET_SET_SETTINGS`: returns this set's settings, including passwords.
+/// Returns this set's settings, including passwords.
 pub(super) fn settings(
     broker: &Arc<Broker>,
     request: &Command,
@@ -51,7 +49,6 @@ pub(super) fn settings(
     }))
 }
 
-/// Handles `JOIN_CATALOG`: makes this set follow the catalog, or reports the conflict that prevents it.
 pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     // The parse error is discarded, because it could quote a password.
     let join = Join::from_json(&request.body)
@@ -63,8 +60,6 @@ pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingRes
         Ok(match broker.catalog.join(&join).await? {
             Ok(change) => {
                 let answer = success(&owned_request).with_body(broker.catalog.report().to_wire());
-                // Answer once the change is durable, and after a brief wait for the topics to be registered with the
-                // name servers.
                 PendingResponse::after(change, answer).and_registered(true)
             }
             Err(conflict) => conflict.to_answer(&owned_request).into(),

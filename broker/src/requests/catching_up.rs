@@ -1,9 +1,8 @@
-//! Decides which requests a broker serves while its copy of the catalog may be outdated, or before its broker set (a
-//! master and its slaves) has joined the catalog. The catalog is the cluster-wide metadata on the name servers,
-//! including the ACL users.
+//! Decides which requests a broker serves while its copy of the catalog, which includes the users, may be outdated, or
+//! before its set has joined the catalog.
 //!
 //! Exempt requests are served at once. All others wait briefly for the broker to catch up, and are then admitted or
-//! refused. A `Trait` is a category of request codes; "served early" means before the broker has caught up.
+//! refused.
 
 use std::time::Duration;
 
@@ -35,7 +34,6 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
         || is_from_own_broker_set && Trait::ServedEarlyToSet.applies_to(command.code)
 }
 
-/// Whether a request that has waited is served.
 pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &Command) -> bool {
     // Exclude the requests of producers and consumers by their code, because without access control everybody is an
     // admin.
@@ -53,7 +51,6 @@ pub(super) fn is_admitted_after_wait(broker: &Broker, source: Source, command: &
     }
 }
 
-/// Refuses a request that is not admitted after its wait.
 pub(super) fn refuse(broker: &Broker, command: &Command, answers: &mut Answers<'_>) {
     if command.code == request::QUERY_CONSUMER_OFFSET {
         offsets::refuse_query(

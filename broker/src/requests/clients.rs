@@ -1,6 +1,5 @@
 //! Handlers of the requests that unregister a client, validate a consumer's SQL filter, and list the connected
-//! producers and consumers (`ClientManageProcessor` of RocketMQ 4.9.8). A *member* is one client connection in a
-//! producer or consumer group.
+//! producers and consumers (`ClientManageProcessor` of RocketMQ 4.9.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +29,6 @@ use crate::services::Broker;
 use super::context::{Handled, RequestContext, success};
 use super::sdk_client::sdk_identity;
 
-/// Removes the client from a producer group, a consumer group or both (code 35).
 pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: UnregisterClientRequest<'_> = request.header()?;
     let broker = cx.broker;
@@ -43,8 +41,6 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
             .groups
             .get(group)
             .is_none_or(|g| g.notify_consumer_ids_changed_enable);
-        // With pop consumption, worker tasks track each consumer's unacknowledged messages. Tell them that this
-        // consumer has left.
         let workers = &broker.receives.workers;
         let consumer = match sdk_identity(request) {
             Some(identity) => Consumer::BehindProxy(workers.sdk_clients.get_or_register(identity)),
@@ -54,7 +50,6 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
         if broker.clients.unregister_consumer(group, connection) {
             on_consumer_left(broker, group);
             if should_notify_members {
-                // Queue a notification that makes the remaining members rebalance.
                 broker.notices.add(group);
             }
         }
@@ -62,8 +57,8 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
     Ok(success(request))
 }
 
-/// Returns the client ids of a consumer group, for rebalancing (code 38). If the request names a topic in
-/// `COMPARE_FIELD`, it instead reports whether the members' subscriptions to that topic differ.
+/// Returns the client ids of a consumer group, for rebalancing. If the request names a topic in `COMPARE_FIELD`, it
+/// instead reports whether the members' subscriptions to that topic differ.
 pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetConsumerListByGroupRequest<'_> = request.header()?;
     if let Some(topic) = request.ext.get(COMPARE_FIELD) {
@@ -86,16 +81,15 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
-        // Clients come through a gateway (a relaying proxy) or a load balancer (`master_address`). A client may then be
-        // connected twice: both directly and through the load balancer, or still through a gateway that has died. If
-        // its id were listed twice, the queues assigned to the second entry would have no reader.
+        // Clients come through a gateway or a load balancer (`master_address`). A client may then be connected twice:
+        // both directly and through the load balancer, or still through a gateway that has died. If its id were listed
+        // twice, the queues assigned to the second entry would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }
     Ok(success(request).with_body(ConsumerIdList { consumer_id_list }.to_wire()))
 }
 
-/// Checks that a consumer's SQL filter is allowed and compiles (code 46).
 pub(crate) fn check_client(broker: &Arc<Broker>, request: &Command) -> Handled {
     let body = CheckClientRequestBody::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not readable: {error}")))?;
@@ -131,7 +125,6 @@ fn with_versions<B>(body: B, members: &[Member]) -> Extended<B, ClientVersions> 
     extended
 }
 
-/// Returns the connections and subscriptions of a consumer group (code 203).
 pub(crate) fn consumer_connections(
     broker: &Arc<Broker>,
     request: &Command,
@@ -168,7 +161,6 @@ fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Me
     (!members.is_empty()).then(|| Member::deduplicated(members))
 }
 
-/// Returns the connections of a producer group (code 204).
 pub(crate) fn producer_connections(
     broker: &Arc<Broker>,
     request: &Command,
@@ -191,7 +183,6 @@ pub(crate) fn producer_connections(
     Ok(success(request).with_body(with_versions(body, &members).to_wire()))
 }
 
-/// Returns the producers of all groups (code 328).
 pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let info = |member: &Member| ProducerInfo {
         client_id: member.client_id.to_string(),
@@ -210,8 +201,7 @@ pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Ri
     Ok(success(request).with_body(ProducerTableInfo { data }.to_wire()))
 }
 
-/// Returns each client with its account and groups (code 31142). A caller that may not inspect the cluster sees only those
-/// of its own account.
+/// A caller that may not inspect the cluster sees only the clients of its own account.
 pub(crate) fn all_clients(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let sees_all = rights.allows([AccessLevel::Inspect.on_cluster()]);
     let mut clients = BTreeMap::new();
@@ -259,7 +249,7 @@ fn connected_client(member: &Member) -> ConnectedClient {
     client
 }
 
-/// Returns the groups that subscribe to a topic or have offsets in it (code 300).
+/// Returns the groups that subscribe to a topic or have offsets in it.
 pub(crate) fn topic_consumed_by(
     broker: &Arc<Broker>,
     request: &Command,

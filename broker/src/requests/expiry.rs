@@ -1,5 +1,4 @@
 //! Handles `PREVIEW_EXPIRY`, the dry run of a retention change: counts the messages that the change would expire.
-//! A *reduction* is the shortening of one topic's retention time from `old_hours` to `new_hours`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! Handles the registration of filter servers: separate processes that filter this broker's messages for consumers
-//! (`FilterServerManager` of RocketMQ 4.9.8). Each registers its address over its connection, and repeats the request
-//! periodically to stay registered. When the list changes, `registration.changed()` makes the broker send it to the
-//! name servers at once.
+//! Handles the registration of filter servers (`FilterServerManager` of RocketMQ 4.9.8). Each registers its address
+//! over its connection, and repeats the request periodically to stay registered. A changed list goes to the name
+//! servers at once.
 
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
@@ -13,9 +12,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// Handles `REGISTER_FILTER_SERVER`: adds a filter server, or refreshes its registration. mini-MQ's filter servers,
-/// unlike RocketMQ's, send the header field `JUDGES`, which says that they can run the filters that users have
-/// uploaded.
+/// mini-MQ's filter servers, unlike RocketMQ's, send the header field `JUDGES`, which says that they can run deployed
+/// filters.
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;
@@ -30,7 +28,6 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         &cx.rights,
         (header.filter_server_addr, request.ext.get(JUDGES).is_some()),
     )? {
-        // The registration is new, not just a refresh.
         tracing::info!(
             address = header.filter_server_addr,
             "filter server registered"
@@ -43,15 +40,13 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_id: broker.config.get().broker.broker_id,
     };
     let mut answer = success(request).with_header(&answer);
-    // Tell the filter server if this broker allows anonymous clients. Only mini-MQ's filter servers, recognized by
-    // `JUDGES`, understand `OPEN_ACCESS_FIELD`.
+    // Only mini-MQ's filter servers understand `OPEN_ACCESS_FIELD`.
     if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
         answer.ext.push(OPEN_ACCESS_FIELD, "true");
     }
     Ok(answer)
 }
 
-/// Forgets the filter server of a closed connection at once.
 pub(crate) fn connection_closed(broker: &Broker, connection: &Connection) {
     if let Some(address) = broker.filter_servers.connection_closed(connection) {
         tracing::info!(address, "filter server gone");

@@ -1,5 +1,4 @@
-//! Admin requests for deployed filters (codes 31030 to 31035). A deployed filter is a versioned module that is uploaded
-//! to the broker and run by filter servers. An attachment applies a filter to one consumer group and topic.
+//! Admin requests for deployed filters.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use super::context::{Handled, RequestContext, success};
 use super::outgoing::{HIDDEN_ATTACHMENTS, compiling_modules};
 use super::settings::SettingChange;
 
-/// Parses a request to deploy, delete, attach or detach a filter (codes 31030 to 31033).
 pub(super) fn parse_change(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     Ok(match request.code {
         request::DEPLOY_FILTER | request::DELETE_FILTER => {
@@ -61,11 +59,9 @@ fn retain_visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters
     body
 }
 
-/// Lists filters and attachments (code 31034). With `DRY_RUN`, runs an attached filter on the message in the body
-/// instead.
+/// Lists filters and attachments. With `DRY_RUN`, runs an attached filter on the message in the body instead.
 pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     if command.ext.contains(DRY_RUN) {
-        // The answer depends on a filter server, so it is awaited asynchronously.
         cx.run_awaiting_peer(Peer::FilterServers, command, |broker, request| {
             Box::pin(dry_run_filter(&broker.filters, request))
         })
@@ -122,7 +118,6 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     Ok(answer.with_body(body.to_wire()))
 }
 
-/// Returns the module of a filter version (code 31035).
 pub(crate) fn download_module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let FilterVersionRequest { name, version } = request.header()?;
     let inspect = [AccessLevel::Inspect.on_cluster()];

@@ -15,7 +15,6 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 use super::settings::SettingChange;
 
-/// Parses a request to create or update one group.
 pub(super) fn parse_update(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let group = FullGroup::from_json(&request.body)
@@ -23,7 +22,6 @@ pub(super) fn parse_update(broker: &Broker, request: &Command) -> Result<Setting
     Ok(SettingChange::Groups(vec![group]))
 }
 
-/// Parses the RocketMQ 5.x request to create or update several groups.
 pub(super) fn parse_update_list(
     broker: &Broker,
     request: &Command,
@@ -37,7 +35,6 @@ pub(super) fn parse_update_list(
     Ok(SettingChange::Groups(list.groups))
 }
 
-/// Returns the settings of all groups that the caller may list.
 pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.groups.to_body();
     body.subscription_group_table
@@ -45,7 +42,6 @@ pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Parses a request to delete a group.
 pub(super) fn parse_delete(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;

@@ -1,6 +1,5 @@
 //! Handles client heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8). A heartbeat registers the client in its
-//! groups, creates missing groups and retry topics, and persists new SQL filters in the journal, the broker's
-//! replicated log of metadata changes.
+//! groups, creates missing groups and retry topics, and persists new SQL filters in the journal.
 
 use std::sync::Arc;
 
@@ -64,7 +63,6 @@ fn journal_form(subscription: &SubscriptionData) -> SubscriptionData {
     form
 }
 
-/// Handles a heartbeat (code 34).
 pub(crate) fn heartbeat(
     cx: &RequestContext<'_, '_>,
     request: &Command,
@@ -113,7 +111,7 @@ pub(crate) fn heartbeat(
             broker.metadata.check_group_exists(group)?;
         }
         let settings = broker.metadata.group_or_create(group);
-        // Create the group's retry topic. A slave gets it from its master instead.
+        // A slave gets the retry topic from its master.
         if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
             let flag = retry_topic_flag(consumer.unit_mode);
             let retry = name::retry_topic(group);
@@ -128,7 +126,6 @@ pub(crate) fn heartbeat(
                 tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
             }
         }
-        // Register the member, and collect the SQL filters that have changed.
         let topics = consumer.subscription_data_set.iter();
         let subscriber = Member {
             topics: topics.map(MemberTopic::of).collect(),
@@ -144,7 +141,6 @@ pub(crate) fn heartbeat(
             subscription: journal_form(subscription).into(),
         }));
         if changed.membership {
-            // Record the topics to which no member subscribes any more.
             broker.positions.record_dropped_topics(group);
         }
         if changed.duplicate_id {
@@ -160,7 +156,6 @@ pub(crate) fn heartbeat(
             );
         }
         if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
-            // Schedule the notification that makes the group's members rebalance.
             broker.notices.add(group);
         }
     }
@@ -171,8 +166,6 @@ pub(crate) fn heartbeat(
                 .register_producer(&producer.group_name, member.clone());
         }
     }
-    // Answer at once if there is nothing to persist. Otherwise write the filters, and answer when they and any new
-    // topics and groups are durable.
     if is_slave
         || data.consumer_data_set.is_empty()
         || filter_changes.is_empty() && versions() == versions_before

@@ -11,7 +11,6 @@ use crate::consume::Takeover;
 
 use super::context::{PendingResponse, RequestContext, success};
 
-/// Maximum number of queues in one request.
 pub(super) const MAX_QUEUES: usize = 10_000;
 
 fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
@@ -31,7 +30,7 @@ fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
     Ok(body)
 }
 
-/// Handles `LOCK_BATCH_MQ`: locks queues, and answers with those that were granted.
+/// Answers with the queues that were granted.
 ///
 /// Normally another client's lock can be taken only after it expires. If the request has the header field
 /// `FROM_FORMER_MEMBERS`, locks whose holders are not among the group's current members are taken at once. The answer
@@ -58,7 +57,6 @@ pub(crate) fn lock(
     ))
 }
 
-/// Handles `UNLOCK_BATCH_MQ`: releases queue locks.
 pub(crate) fn unlock(
     cx: &RequestContext<'_, '_>,
     request: &Command,

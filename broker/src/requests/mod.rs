@@ -1,20 +1,6 @@
 //! The protocol layer, the only layer of the broker that knows request codes. `server` calls the handler of each code.
 //! A handler parses its request, calls a service, and answers through `context`. `outgoing` has the requests that the
 //! broker itself sends.
-//!
-//! Most other modules are named after the subject of their requests. The less obvious ones:
-//!
-//! - `archive`: administration of tiered storage.
-//! - `assignment`: server-side rebalancing.
-//! - `broadcasters`: fetches the offsets of broadcasting consumers.
-//! - `catalog`: membership in the catalog, the cluster-wide metadata on the name servers.
-//! - `catching_up`: which requests are served until the broker has caught up with the catalog.
-//! - `expiry`: the dry run of a retention change.
-//! - `receive`, `received_queues`: POP consumption, and the admin view of its state.
-//! - `remains`: counts the messages that removing a broker or its queues would lose.
-//! - `reset`, `one_queue`: reset a group's offsets in all queues, or in a single queue.
-//! - `revocation`: enforces revoked access rights on connected clients.
-//! - `sdk`, `sdk_client`: requests that the proxy makes for gRPC clients.
 
 pub(crate) mod access;
 mod admin;

@@ -1,5 +1,4 @@
-//! Requests that commit, query and copy consumer offsets, and that look up the offsets of a queue. `broker.positions`
-//! is the service that tracks how far each group has consumed.
+//! Requests that commit, query and copy consumer offsets, and that look up the offsets of a queue.
 
 use std::sync::Arc;
 
@@ -22,7 +21,6 @@ use crate::services::Broker;
 use super::context::{Handled, PendingResponse, RequestContext, success};
 use super::reset::seek;
 
-/// Commits a group's offset (code 15).
 pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let header: UpdateConsumerOffsetRequest<'_> = request.header()?;
     let change = if request.ext.contains(SEEK_FIELD) {
@@ -53,7 +51,6 @@ pub(super) fn refuse_query(connection: &Connection, reason: &'static str) {
     connection.close(CloseReason::Requested(reason));
 }
 
-/// Returns a group's committed offset (code 14).
 pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
     if cx.broker.log.has_yet_to_catch_up() {
         refuse_query(
@@ -103,7 +100,6 @@ fn record_lookup(cx: &mut RequestContext<'_, '_>, queue: (&str, i32), lookup: Lo
     positions.record_lookup(&mut cx.session.reads, queue, lookup);
 }
 
-/// Returns a queue's end offset (code 30).
 pub(crate) fn max_offset(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -116,7 +112,6 @@ pub(crate) fn max_offset(
     Ok(())
 }
 
-/// Returns a queue's first offset (code 31).
 pub(crate) fn min_offset(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -133,7 +128,6 @@ pub(super) fn store_read_refusal(error: &StoreError) -> Refusal {
     Refusal::error(format!("the store cannot be read: {error}"))
 }
 
-/// Finds a queue offset by store time (code 29).
 pub(crate) fn search(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
     let header: SearchOffsetRequest<'_> = request.header()?;
     record_lookup(
@@ -175,7 +169,7 @@ fn search_store(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_header(&SearchOffsetResponse { offset }))
 }
 
-/// Returns the store time of a queue's oldest message, or -1 (code 32).
+/// Returns the store time of a queue's oldest message, or -1.
 pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetEarliestMsgStoretimeRequest<'_> = request.header()?;
     let found = broker
@@ -188,7 +182,6 @@ pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Ha
     Ok(success(request).with_header(&GetEarliestMsgStoretimeResponse { timestamp }))
 }
 
-/// Copies the offsets of one group to another (code 314).
 pub(crate) fn clone_group(
     broker: &Arc<Broker>,
     request: &Command,

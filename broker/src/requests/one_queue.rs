@@ -19,11 +19,9 @@ use super::reset::{
     check_group_exists, check_offset, check_queue_exists, check_versions, notify_members, seek,
 };
 
-/// The failure reason that is stored with a dead letter made by this request.
 const DEAD_LETTER_REASON: &str = "it blocked its queue, and an operator moved it here";
 
-/// Moves the offset from `header.from` to `header.to`, and notifies the group's members. With `header.dead_letter`,
-/// first makes the message at `from` a dead letter.
+/// With `header.dead_letter`, first makes the message at `from` a dead letter.
 pub(crate) fn move_queue_offset(
     broker: &Arc<Broker>,
     request: &Command,
@@ -33,7 +31,6 @@ pub(crate) fn move_queue_offset(
     let group = header.group;
     let topic = header.topic;
     let queue_id = header.queue_id;
-    // Fail early if this broker cannot write, for example because it is a slave.
     drop(broker.log.writer()?);
     let _guard = broker.retries.dead_letter_lock.lock();
     validate_move(broker, &header)?;
@@ -55,9 +52,8 @@ pub(crate) fn move_queue_offset(
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
     {
-        // The group is in receive mode (POP): the broker tracks each delivery, and `cursor` is the first undelivered
-        // offset. To move forwards, mark the skipped messages below the cursor as finished (`End`), and advance the
-        // cursor over the rest. Messages outside the skipped range stay in flight.
+        // The group receives. A forward move ends the skipped messages below the cursor, and advances the cursor over
+        // the rest. Messages outside the skipped range stay in flight.
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),
@@ -94,8 +90,6 @@ pub(crate) fn move_queue_offset(
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// Checks that the group can be moved, that `header.to` is within the queue, and that the group really is at
-/// `header.from`.
 fn validate_move(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {
     let group = header.group;
     let topic = header.topic;

@@ -20,19 +20,13 @@ use crate::consume::pull::{LongPoll, PullPlan, PullRead, PullRequest, read_refus
 
 use super::context::{RequestContext, Session};
 
-/// Upper limit on the time for which a long poll waits for messages.
 const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
 
-/// The ways in which a valid pull can finish.
 enum Outcome {
-    /// The result of the read is sent at once.
     Ready(PullRead),
-    /// The result must first pass a quota, a filter that a filter server runs for the group, or an access check of each
-    /// message.
+    /// The result must first pass a quota, a deployed filter, or an access check of each message.
     NeedsChecks(PullRead),
-    /// The messages must be read from the disk or from the archive.
     NotInMemory,
-    /// There is no new message, and the consumer waits for one.
     LongPoll {
         /// Counts the pull's filter against the memory limit for waiting requests.
         admission: Admission,
@@ -48,7 +42,6 @@ enum Outcome {
     Refused(Refusal),
 }
 
-/// Handles `PULL_MESSAGE` (11) and `LITE_PULL_MESSAGE` (361).
 pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let config = cx.broker.config.to_arc();
     let peer = cx.answers.connection().peer();

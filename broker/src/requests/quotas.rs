@@ -15,7 +15,6 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 use super::settings::SettingChange;
 
-/// Parses an `UPDATE_ACCOUNT_QUOTA` request into a change, which the caller applies.
 pub(super) fn update_account(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     let header: UpdateAccountQuotaRequest<'_> = request.header()?;
     let changes = attribute_changes(header.attributes).map_err(Refusal::error)?;
@@ -28,14 +27,12 @@ pub(super) fn update_account(_: &Broker, request: &Command) -> Result<SettingCha
     Ok(SettingChange::Quotas { account, changes })
 }
 
-/// Handles `GET_QUOTAS`: returns the limit and usage of each quota that the requester may see.
 pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut list = QuotaList::default();
     list.quotas = broker.quotas.usage(|owner, name| match owner {
         Owner::Topic => rights.sees_topic(name),
         Owner::Group => rights.sees_group(name),
         Owner::Account => {
-            // Requesters see their own account's quota. Other accounts need the right to inspect the cluster.
             rights.caller().is_some_and(|caller| caller.name() == name)
                 || rights.may_list([AccessLevel::Inspect.on_cluster()])
         }

@@ -1,7 +1,5 @@
-//! Handlers of receive mode (RocketMQ's pop), in which a delivered message stays invisible until it is acknowledged
-//! with its receipt handle, or times out. To *settle* a delivery is to acknowledge, postpone, retry or reject it. The
-//! handlers validate requests to receive and settle messages, and submit them to the *worker*, the task that owns the
-//! delivery state of one group and topic.
+//! The handlers of receive mode. They validate requests to receive and settle messages, and submit them to the workers
+//! of `consume::receive`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +55,6 @@ fn check_range(field: &str, value: i64, min: i64, max: i64) -> Result<i64, Refus
         .ok_or_else(why)
 }
 
-/// Where a group without an offset starts.
 fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
     // RocketMQ's `initMode` 0 means "from the first message".
     if header.init_mode == 0 {
@@ -79,7 +76,6 @@ fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<S
     Ok(Start::InitialEndOffsets(ends))
 }
 
-/// Receives messages, with long polling (code 200050).
 pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let broker = cx.broker;
     let header: PopMessageRequest<'_> = request.header()?;
@@ -114,7 +110,6 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         filter: compile_request_filter(
             header.exp.unwrap_or("*"),
             header.exp_type,
-            // Not a class filter (one that runs on a filter server).
             false,
             &broker.config.get(),
         )?,
@@ -141,7 +136,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     let group_and_topic = (header.consumer_group, header.topic);
     let revive_qid = group_topic_checksum(header.consumer_group, header.topic);
     let invisible_ms = receive_request.invisible_ms;
-    // Answer later, and count the request as a long poll in the latency metrics.
+    // `held` makes the latency metrics count the request as a long poll.
     let responder = cx.answers.later(request.id()).held();
     let reply = move |outcome: Result<&ReceivedBatch, Refusal>| {
         drop(memory_charge);
@@ -161,7 +156,6 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
 fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
     let mut starts = Vec::new();
     let mut offsets = Vec::new();
-    // `positions` are (queue id, queue offset) pairs.
     for queue in batch.positions.chunk_by(|a, b| a.0 == b.0) {
         let id = queue[0].0;
         let all = queue.iter().map(|(_, offset)| *offset);
@@ -261,9 +255,6 @@ fn parse_and_check_handle(
 ///    the real answer.
 /// 3. The answer is sent when the changes are durable. A repeated acknowledgement waits for the first one to be
 ///    durable.
-///
-/// The result counts the handles that had no effect: `stale` ones from an earlier delivery, `unknown` ones that match
-/// no delivery, and `already_finished` ones whose message was already finished.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -273,7 +264,6 @@ fn settle(
     record_client_activity(cx.broker, request);
     let id = request.id();
     let broker = cx.broker.clone();
-    // Capture the flush and replication requirements before the change is made.
     let durability = cx.broker.log.capture_durability().allow_without_slave();
     let (outcomes, memory_charge) = submit_to_workers(&broker)?;
     let responder = cx.answers.later(id);
@@ -287,7 +277,6 @@ fn settle(
             }
             drop(memory_charge);
             let answer = build_answer(Command::response(id, response::SUCCESS), combined)?;
-            // Wait until the log is durable up to the end of the workers' metadata records.
             PendingResponse::after(
                 durability.for_change_ending_at(combined.journal_end),
                 answer,
@@ -323,7 +312,6 @@ fn with_stale_count(answer: Command, settled: SettleResult) -> Command {
     }
 }
 
-/// Acknowledges one message (code 200051).
 pub(crate) fn acknowledge(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -349,7 +337,6 @@ pub(crate) fn acknowledge(
     )
 }
 
-/// Acknowledges a batch of messages (code 200151).
 pub(crate) fn acknowledge_batch(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -408,9 +395,9 @@ pub(crate) fn acknowledge_batch(
     })
 }
 
-/// A proxy confirms that it has forwarded the answer of a receive to its client (code 200053 with a special field). The
-/// handle of the first message identifies that answer. Without this confirmation, the worker would take the answer for
-/// lost, and requeue its messages.
+/// A proxy confirms that it has forwarded the answer of a receive to its client. The handle of the first message
+/// identifies that answer. Without this confirmation, the worker would take the answer for lost, and requeue its
+/// messages.
 pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;
     let first = parse_and_check_handle(cx.broker, &header)?;
@@ -422,8 +409,8 @@ pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -
     Ok(success(request))
 }
 
-/// Handles code 200053. Without the header field `outcome`, it changes a message's invisible time. With `retry` or
-/// `reject` there, it schedules a retry or makes the message a dead letter.
+/// Without the header field `outcome`, this changes a message's invisible time. With `retry` or `reject` there, it
+/// schedules a retry or makes the message a dead letter.
 pub(crate) fn change_invisible_time(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,

@@ -1,5 +1,4 @@
-//! The admin request for the state of a consumer group in receive (pop) mode, in which messages are acknowledged
-//! individually.
+//! The admin request for the state of a consumer group that receives.
 
 use std::sync::Arc;
 
@@ -12,9 +11,6 @@ use crate::services::Broker;
 
 use super::context::{Handled, success};
 
-/// Handles `GET_RECEIVED_QUEUES`. Returns for each queue the numbers of messages in flight (delivered but
-/// unacknowledged) and waiting for delivery, the store time of the oldest, and whether the group is at its in-flight
-/// limit.
 pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     // This request reuses another request's header, since it needs only the group name.
     let group = request
@@ -29,7 +25,6 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
         .remaining_capacity(group, &broker.config.get())
         <= 0;
     for topic in topics {
-        // Whether this is a FIFO topic that the group has consumed without ordering.
         let unordered = broker
             .receives
             .workers

@@ -1,7 +1,5 @@
-//! Handles the admin request `COUNT_REMAINS`, which counts the messages that would be lost if this broker set (a master
-//! and its slaves), or some of its queues, were removed. These *remains* are unconsumed, in-flight (received in pop
-//! mode but not acknowledged), delayed, uncommitted and dead-lettered messages, and those that belong in the *archive*,
-//! the long-term storage.
+//! Counts the messages that would be lost if this broker set, or some of its queues, were removed. These *remains* are
+//! unconsumed, in-flight, delayed, uncommitted and dead-lettered messages, and those that belong in the archive.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +18,6 @@ use crate::waiting::Census;
 use super::broadcasters::BroadcastOffsets;
 use super::context::{Handled, success};
 
-/// How long a count waits for the messages already in the commit log to be dispatched to their consume queues.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// A stalled archive must not hold up other administrative requests for long.
 const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
@@ -54,8 +51,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .get(topic)
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
-        // `extend_census` counts the messages that wait in the broker's internal queues: delayed, timed and uncommitted
-        // ones. Its second call adds only those stored since the first.
+        // The second call of `extend_census` adds only the waiting messages that were stored since the first.
         //
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
         // to the dead letters. Counting in that same order may see a message twice, but cannot miss it.
@@ -84,7 +80,6 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
             );
         }
     }
-    // The answer also names the topics that have broadcasting consumers.
     topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
     let mut remains = Remains::default();
     remains.broadcast_topics = topics.into_keys().collect();
@@ -102,13 +97,12 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
     ))
 }
 
-/// Whether the topic's messages are to be kept in the archive (tiered storage), even if this broker has none.
+/// Whether the topic's messages are to be kept in the archive, even if this broker has none.
 fn needs_archive(broker: &Broker, topic: &str) -> bool {
     broker.log.tables().recorded_retention_hours(topic) > 0
         || broker.catalog.lacks_archive_for(topic)
 }
 
-/// All queues of all topics except system topics.
 fn all_topics(broker: &Broker) -> FirstQueues {
     let names = broker
         .topics
@@ -140,17 +134,14 @@ fn retry_and_dlq_topics_of_pop_groups(broker: &Broker, topics: &FirstQueues) -> 
     found
 }
 
-/// Collects the items of the answer.
 struct RemainsCounter<'b> {
     broker: &'b Broker,
-    /// The offsets that the members of broadcasting groups have reported.
     broadcasters: BroadcastOffsets,
     /// The number of queues that the store has for each topic, including queues that were removed from the topic.
     stored_queues: BTreeMap<String, i32>,
     items: Vec<RemainingMessages>,
 }
 
-/// A queue that has messages.
 struct QueueRange {
     id: i32,
     offsets: Range<i64>,
@@ -178,7 +169,6 @@ impl RemainsCounter<'_> {
         }
     }
 
-    /// Adds one group's waiting and in-flight messages in these queues.
     fn count_group(&mut self, group: &str, topic: &str, queues: &[QueueRange]) {
         let Broker {
             positions,
@@ -198,10 +188,9 @@ impl RemainsCounter<'_> {
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
-                // Pop mode. Its stats lack the messages that are not in the consume queue yet.
+                // These statistics lack the messages that are not dispatched yet.
                 Some(pop_stats) => {
-                    // The time at which the last in-flight message becomes visible again. In-flight messages are
-                    // tracked in runs of consecutive offsets.
+                    // When the last message in flight becomes visible again.
                     let due_ms =
                         log.tables()
                             .with_in_flight_queue((group, topic), queue.id, |pending| {
@@ -212,7 +201,6 @@ impl RemainsCounter<'_> {
                         in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
                     pop_stats.waiting + undispatched
                 }
-                // Pull mode.
                 None => {
                     let message_queue =
                         MessageQueue::new(topic, &self.broker.identity.name, queue.id);
@@ -287,7 +275,6 @@ impl RemainsCounter<'_> {
         self.items.push(item);
     }
 
-    /// Adds all messages of the topic's queues from `first_queue_id` on.
     fn count_all(&mut self, kind: RemainsKind, topic: &str, first_queue_id: i32) {
         let queues = self.nonempty_queues(topic, first_queue_id);
         let mut item = RemainingMessages::default();
@@ -310,14 +297,13 @@ impl RemainsCounter<'_> {
         }
     }
 
-    /// The topic's non-empty queues from `first_queue_id` on.
     fn nonempty_queues(&self, topic: &str, first_queue_id: i32) -> Vec<QueueRange> {
         let Broker { store, topics, .. } = self.broker;
         let count = topics
             .queue_count(topic)
             .max(self.stored_queues.get(topic).copied().unwrap_or(0));
         let queue = |id| {
-            // Ask the commit log, which also counts messages that are not dispatched to their consume queue yet.
+            // Ask the commit log, which also counts messages that are not dispatched yet.
             let end = store.log_store().next_queue_offset(topic, id).get();
             QueueRange {
                 id,

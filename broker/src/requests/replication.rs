@@ -30,7 +30,6 @@ use super::context::{Handled, RequestContext, success};
 /// catch up.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP_TIMEOUT.as_secs() * 2);
 
-/// Handles one step of a handover in a separate task (code 31024).
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let responder = cx.audited_responder(&command);
     let broker = cx.broker.clone();
@@ -50,7 +49,6 @@ pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command)
             broker.identity.name, header.broker_name
         )));
     }
-    // The successor's addresses, for replication and for clients.
     let master = MasterAddresses {
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
@@ -89,7 +87,6 @@ pub(crate) async fn apply_handover_step(broker: &Arc<Broker>, command: &Command)
     Ok(success(command).with_header(&HandOverResponse { log_end }))
 }
 
-/// Promotes this broker to master (code 31022).
 pub(crate) fn elect_master(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -118,7 +115,6 @@ pub(crate) fn elect_master(
     Ok(())
 }
 
-/// Returns the replication status (code 907).
 pub(super) fn status(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.replication.status().to_wire()))
 }

@@ -1,6 +1,6 @@
 //! Admin requests that reset a consumer group's offsets, and that ask its clients for their offsets. For a group in
-//! pull mode, the broker stores the new offsets, and also sends them to the clients, so that push consumers drop what they
-//! have buffered. In receive mode (RocketMQ's POP), the broker tracks each delivery itself.
+//! pull mode, the broker stores the new offsets, and also sends them to the clients, so that push consumers drop what
+//! they have buffered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,6 @@ pub(super) fn check_group_exists(broker: &Broker, group: &str) -> Result<(), Ref
     }
 }
 
-/// Fails if any member is too old to support an offset reset.
 pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
     match members
         .iter()
@@ -86,7 +85,6 @@ fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal>
     }
 }
 
-/// Offsets in the form that a client of this language reads.
 fn encode_for(language: Language, offsets: &ResetOffsetBody) -> Vec<u8> {
     match language {
         Language::Cpp => offsets.to_json_for_cpp(),
@@ -94,7 +92,6 @@ fn encode_for(language: Language, offsets: &ResetOffsetBody) -> Vec<u8> {
     }
 }
 
-/// Sends new offsets to the members (code 220).
 pub(super) fn notify_members(
     members: &[Member],
     header: &ResetOffsetRequest<'_>,
@@ -180,7 +177,7 @@ fn new_offset(
     Ok(target.min(broker.positions.position(header.group, topic, queue_id)))
 }
 
-/// Resets a group in a topic to a time, or in one queue to an offset (code 222).
+/// Resets a group in a topic to a time, or in one queue to an offset.
 pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingResponse, Refusal> {
     let durability = broker.log.capture_durability();
     let header: ResetOffsetRequest<'_> = command.header()?;
@@ -218,7 +215,6 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
             .map(|(queue, offset)| (queue.queue_id, *offset)),
     );
     let is_receive_mode = broker.receives.receive_mode(group, topic_name).is_some();
-    // The group is configured for receive mode, or has used it.
     let change = if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
         let steps = table
             .iter()
@@ -261,7 +257,6 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     Ok(PendingResponse::after(change, answer))
 }
 
-/// Collects the current offsets from a group's clients (code 223).
 pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: GetConsumerStatusRequest<'_> = command.header()?;
     let members = broker.clients.members_of(header.group);

@@ -17,8 +17,6 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Handles `CONSUMER_SEND_MSG_BACK`: schedules a retry of a failed message, or makes it a dead letter. The answer is
-/// sent once that change is durable.
 pub(super) fn send_back(
     broker: &Arc<Broker>,
     request: &Command,
@@ -27,7 +25,6 @@ pub(super) fn send_back(
     let change = broker.retries.send_back(&SendBack {
         group: header.group,
         offset: header.offset,
-        // A hint for finding the message in tiered storage, if it has left the commit log.
         likely_topic: header.origin_topic,
         delay_level: header.delay_level,
         // The client's retry limit is honoured only from RocketMQ client version 3.4.9 on.
@@ -41,16 +38,12 @@ pub(super) fn send_back(
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// Handles `GET_DEAD_LETTERS`: returns the offset ranges of a group's dead letters that were neither replayed nor
-/// discarded.
 pub(super) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetDeadLettersRequest<'_> = request.header()?;
     let unhandled = broker.retries.unhandled_letters(header.group)?;
     Ok(success(request).with_body(ranges_text(&unhandled)))
 }
 
-/// Handles `HANDLE_DEAD_LETTERS`: replays or discards dead letters, and answers with their number once the change is
-/// durable.
 pub(super) fn handle_dead_letters(
     broker: &Arc<Broker>,
     request: &Command,

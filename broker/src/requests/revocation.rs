@@ -22,7 +22,6 @@ use super::context::{RequestContext, reserve_request_bytes, success};
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 const MAX_WATCH_MS: u64 = 600_000;
 
-/// Checks all connected clients after each change of the access rules, until the broker stops.
 pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     let Some(control) = &broker.access else {
         return;
@@ -38,8 +37,7 @@ pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
-/// Checks all clients once, and evicts those that lack a right. Their queue locks are left to expire, because the
-/// holder may still be working on messages.
+/// An evicted client's queue locks are left to expire, because the holder may still be working on messages.
 fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();
@@ -55,7 +53,6 @@ fn evict_unauthorized(broker: &Broker) {
                 && clients.unregister_consumer(&group, &member.connection)
             {
                 on_consumer_left(broker, &group);
-                // Schedule the notification that makes the remaining members rebalance.
                 broker.notices.add(&group);
             }
         }

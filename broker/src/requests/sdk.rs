@@ -1,6 +1,6 @@
-//! Handles `DESCRIBE_FOR_SDK` (code 31040), with which the gRPC proxy fetches the settings that its client needs of a
-//! topic or a consumer group, such as message type and retry backoffs. Creates the topic and the group on first use.
-//! Brokers use the same request to copy a group's settings from each other.
+//! Handles `DESCRIBE_FOR_SDK`, with which the gRPC proxy fetches the settings that its client needs of a topic or a
+//! consumer group, such as message type and retry backoffs. Creates the topic and the group on first use. Brokers use
+//! the same request to copy a group's settings from each other.
 
 use std::sync::Arc;
 
@@ -60,7 +60,6 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         .filter(|topic| header.creates && !broker.topics.contains(topic));
     if let Some(topic) = new_topic {
         name::check_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
-        // Auto-create the topic, as a send to it would.
         broker.metadata.topic_for_send(Wanted {
             topic,
             default_topic: name::AUTO_CREATE_TOPIC,
@@ -78,8 +77,8 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     };
     let backoffs;
     if let Some(group) = header.consumer_group {
-        // Without a catalog (cluster-wide metadata), an operator may have created the group only on other brokers.
-        // Prefer those settings to the defaults.
+        // Without a catalog, an operator may have created the group only on other brokers. Prefer those settings to the
+        // defaults.
         if !broker.groups.contains(group)
             && !broker.catalog.is_enabled()
             && let Ok(caller) = request.header::<SdkCaller<'_>>()

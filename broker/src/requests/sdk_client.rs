@@ -17,8 +17,7 @@ pub(super) fn sdk_identity(request: &Command) -> Option<SdkIdentity<'_>> {
     Some((caller.access_key, id))
 }
 
-/// Records that the client is alive. While it is, the broker keeps extending the time for which the client's
-/// unacknowledged messages are invisible to other consumers.
+/// The broker renews the invisible times of a client only while it is active.
 pub(super) fn record_client_activity(broker: &Broker, request: &Command) {
     if let Some(identity) = sdk_identity(request) {
         broker.receives.workers.sdk_clients.record_call(identity);

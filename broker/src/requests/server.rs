@@ -5,8 +5,7 @@
 //! `request` for each frame, then `end_of_read`, and finally `answers_written`. Most requests are handled at once. The
 //! connection's `Session` collects the others, and `end_of_read` serves them in this order:
 //!
-//! 1. `awaiting_catalog`: *held* requests, which arrive before the broker has caught up with the catalog, the
-//!    cluster-wide metadata.
+//! 1. `awaiting_catalog`: *held* requests, which arrive before the broker has caught up with the catalog.
 //! 2. `after_sends`: *queued* requests, which must take effect after the sends before them.
 //! 3. `sends`, which are appended to the log together.
 //! 4. `forwarded`: requests that a slave passes on to its master.
@@ -39,7 +38,6 @@ use super::{
     statistics, timers, topics, transactions, users,
 };
 
-/// The broker's implementation of the remoting server's `Service`.
 pub(crate) struct BrokerService {
     broker: Arc<Broker>,
 }
@@ -49,8 +47,7 @@ impl BrokerService {
         Self { broker }
     }
 
-    /// Waits for the broker to catch up with the catalog, and then serves or refuses the held requests. Rights are
-    /// checked after the wait, so that the catalog's users apply.
+    /// Rights are checked after the wait for the catalog, so that its users apply.
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let held = session.awaiting_catalog.take().unwrap_or_default();
         if !held.is_empty() {
@@ -104,7 +101,6 @@ impl Service for BrokerService {
 
     fn begin_of_read(&self, session: &mut Session) {
         session.timer.begin();
-        // While the broker is behind the catalog, hold this read's requests for `serve_held`.
         if !self.broker.log.catch_up.serves() {
             session.awaiting_catalog.get_or_insert_default();
         }
@@ -209,9 +205,7 @@ impl Service for BrokerService {
     }
 }
 
-/// Calls the handler of the request's code. The arms are grouped by feature. `run_inline` runs a handler on the
-/// connection's task, `run_blocking` on the blocking pool, and `run_awaiting_peer` is for one that waits for another
-/// process.
+/// The arms are grouped by feature.
 fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     match command.code {
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
@@ -229,7 +223,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.session.forwarded.push(command);
             Ok(())
         }
-        // As in RocketMQ, the VIP port (`listenPort` minus 2) serves no pulls.
+        // As in RocketMQ, the VIP port serves no pulls.
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE if !cx.session.vip => {
             pull::pull(cx, command)
         }

@@ -1,9 +1,6 @@
 //! The common write path for changes of topics, groups, quotas and filters. Handlers only parse their request into a
-//! `SettingChange`. If the cluster has a catalog (cluster-wide metadata on the name servers), the change is written
-//! there. Otherwise it goes directly to the journal, the metadata log of this broker set (a master and its slaves).
-//!
-//! The answer waits until the change is durable. The `and_…` calls add further waits: for registration with the name
-//! servers, for groups that read a new topic elsewhere to get offsets here, or for the archive to record a deletion.
+//! `SettingChange`. If the cluster has a catalog, the change is written there. Otherwise it goes directly to the
+//! journal.
 
 use std::sync::Arc;
 
@@ -64,7 +61,6 @@ pub(super) enum SettingChange {
     },
 }
 
-/// Reads the change that a request asks for.
 type ParseChange = fn(&Broker, &Command) -> Result<SettingChange, Refusal>;
 
 pub(super) fn serve(
@@ -246,7 +242,6 @@ fn write_consume_mode(
     Ok(durability.for_change_ending_at(writer.end()))
 }
 
-/// Refuses to set a quota for an account that does not exist.
 fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
     // The request only removes quotas, which is allowed even for a deleted account.
     if !changes.keys().any(|key| key.starts_with('+')) {

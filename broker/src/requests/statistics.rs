@@ -13,7 +13,6 @@ use crate::statistics::UNUSED_STATS_NAMES;
 
 use super::context::success;
 
-/// Returns the requested counter, after checking that the caller may see the topic and group in its key.
 pub(super) fn view_with_rights(
     broker: &Arc<Broker>,
     request: &Command,

@@ -1,5 +1,4 @@
-//! The broker's request handlers that recall (cancel) and list timed messages: those scheduled for later delivery. The
-//! service `broker.waiting` does the work.
+//! The requests that recall and list timers.
 
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Recalls a timed message, so that it is never delivered. The answer is sent once the recall is durable.
 pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let (change, id) = broker.waiting.recall(&request.header()?)?;
     // RocketMQ's Java client traces a recall only if the answer names the region (`DefaultRecallMessageTraceHook` of
@@ -26,7 +24,6 @@ pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
     Ok(PendingResponse::after(change, answer))
 }
 
-/// Lists a topic's undelivered timed messages, as far as the caller may read them.
 pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetWaitingMessagesRequest<'_> = request.header()?;
     let mut list = broker.waiting.list(&header)?;

@@ -1,6 +1,4 @@
-//! Admin requests that create, change, delete, purge and show topics (`AdminBrokerProcessor` of RocketMQ). A "set" is a
-//! broker set: a master and its slaves. The catalog is the cluster-wide metadata, which says which sets host each
-//! topic.
+//! Admin requests that create, change, delete, purge and show topics (`AdminBrokerProcessor` of RocketMQ).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +25,6 @@ use super::settings::SettingChange;
 /// A purge by time searches the consume queues, so it first waits up to this long until they have all stored messages.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
-/// Parses a request to create or update one topic (code 17).
 pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: CreateTopicRequest<'_> = request.header()?;
@@ -50,7 +47,6 @@ pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<Setting
     Ok(upsert_change(vec![topic], request))
 }
 
-/// Parses a request to create or update several topics (code 18 of RocketMQ 5.x).
 pub(super) fn parse_upsert_list(
     broker: &Broker,
     request: &Command,
@@ -61,7 +57,7 @@ pub(super) fn parse_upsert_list(
     Ok(upsert_change(list.topics, request))
 }
 
-/// Deletes a topic from this set or, if the request asks for that, from all sets (code 215).
+/// Deletes a topic from this set or, if the request asks for that, from all sets.
 pub(crate) fn delete(
     broker: &Arc<Broker>,
     request: &Command,
@@ -85,7 +81,7 @@ pub(crate) fn delete(
     SettingChange::DeleteTopic { topic, at_all_sets }.write(broker, request, rights)
 }
 
-/// Removes a topic's messages: all, or those before a time (code 31070).
+/// Removes a topic's messages: all, or those before a time.
 pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: PurgeTopicRequest<'_> = request.header()?;
@@ -105,8 +101,7 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
     )
 }
 
-/// Returns a topic's settings (code 351 of RocketMQ 5.x). If the request has the field `SETS_FIELD`, returns the
-/// topic's catalog entry instead.
+/// Returns a topic's settings. If the request has the field `SETS_FIELD`, returns the topic's catalog entry instead.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicConfigRequest<'_> = request.header()?;
     let body = if request.ext.contains(SETS_FIELD) {

@@ -1,6 +1,4 @@
-//! The broker's request handlers for transactional messages. Such a *half message* stays invisible until its producer
-//! commits or rolls it back. The broker periodically *checks* an undecided transaction by asking a producer for the
-//! outcome, and eventually abandons it.
+//! The requests that end transactions, and that resume their checks.
 
 use std::sync::Arc;
 
@@ -25,12 +23,10 @@ pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
     matches!(decision, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
 }
 
-/// Handles `END_TRANSACTION`: commits or rolls back a transaction. Blocks this thread if the commit log has to wait for
-/// its next file to be created.
+/// Blocks this thread if the commit log has to wait for its next file to be created.
 pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<(), Refusal> {
     let (broker, request_id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;
-    // `sdk_peer` is `Some` if the request was forwarded by a proxy for a gRPC client.
     let outcome = broker
         .transactions
         .end(&header, sdk_peer(command).is_some())?;
@@ -43,7 +39,6 @@ pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<
     match outcome {
         // The producer does not know the outcome yet: there is nothing to store and nothing to answer.
         EndOutcome::Undecided => {}
-        // Answer once the decision is durable.
         EndOutcome::Stored(change) => {
             PendingResponse::after(change, answer).send(broker, request_id, cx.answers)
         }
@@ -65,8 +60,7 @@ pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<
     Ok(())
 }
 
-/// Resumes the checks of a transaction that the broker had abandoned as undecided. The answer is sent once that change
-/// is durable.
+/// Resumes the checks of a transaction that the broker had abandoned as undecided.
 pub(super) fn resume(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: ResumeCheckHalfMessageRequest<'_> = request.header()?;

@@ -84,7 +84,6 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
     );
     let required_rights = || rights_in_fields(code, |name| command.ext.get(name));
-    // Authenticate. `SDK_PEER` marks a request that a proxy makes for a gRPC client.
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control
@@ -97,7 +96,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         }
         caller
     } else {
-        // Fast path for an allowed send. A denied send falls through to the full check, which reports the reason.
+        // A denied send falls through to the full check, which reports the reason.
         if is_send
             && control
                 .authorize_via(&acl_request, source.gateway_client, required_rights())
@@ -119,7 +118,6 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         // which features a broker has.
         None => return Err(not_supported(code)),
     };
-    // Authorise the topics and groups that the request names, and then the stored messages that it refers to.
     rights.require_named(command)?;
     for requirement in requirements {
         if let Requirement::Message(level) = *requirement {

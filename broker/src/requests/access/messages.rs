@@ -64,7 +64,6 @@ pub(super) fn require(
                 return Ok(());
             }
             wait_for_replication(broker, header.commit_log_offset);
-            // The transaction's half (uncommitted) message.
             broker.transactions.half_of(&header)?
         }
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
@@ -141,7 +140,6 @@ fn read_message(
 /// Waits briefly for the record on a broker that forwards sends, since it may not have replicated the message from the
 /// master yet.
 fn wait_for_replication(broker: &Broker, log_offset: i64) {
-    // This broker forwards sends if it is a former master, or a slave of an elected master.
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()
     {
@@ -167,7 +165,6 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let topic = message.topic();
     let offset = message.queue_offset();
     wait_for_dispatch(broker, at);
-    // Try the queue entry in memory first. If it is not cached or does not match, fall back to a lookup that may block.
     let queue = broker.store.queues().get(topic, message.queue_id());
     let queue = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset));
     let mut bytes = Vec::new();

@@ -1,7 +1,6 @@
 //! Sets up the broker's access control, which has two independent kinds: RocketMQ 4.x accounts and IP white lists
-//! (`aclEnable`; `PlainPermissionManager` of 4.9.8), and ACL 2.0 users and policies (`authenticationEnabled`). `gate`
-//! and `messages` check each request, and `requests` has the admin requests for accounts. The rules themselves are in
-//! `minimq_common::acl`.
+//! (`aclEnable`; `PlainPermissionManager` of 4.9.8), and ACL 2.0 users and policies (`authenticationEnabled`). The
+//! rules themselves are in `minimq_common::acl`.
 
 mod gate;
 mod messages;
@@ -23,7 +22,7 @@ pub(crate) use gate::allowed_send_from;
 pub(crate) use gate::{check, not_supported};
 pub(crate) use requests::{delete_account, get_acl_versions, update_account, update_white_list};
 
-/// Interval between checks for changed files. A withdrawn right has to take effect within 2 s.
+/// A withdrawn right has to take effect within 2 s.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 /// The folder with additional ACL files, next to `aclFile`.
 const EXTRA_ACL_FOLDER: &str = "acl";

@@ -1,6 +1,5 @@
-//! Handles the admin requests for RocketMQ's ACL 1.0 files (`plain_acl.yml`): they change accounts, change the white
-//! list of IP addresses that need no account, or return the files' versions. Corresponds to `PlainPermissionManager` of
-//! RocketMQ 4.9.8. No answer contains a secret key.
+//! The admin requests for RocketMQ's ACL 1.0 files (`plain_acl.yml`; `PlainPermissionManager` of RocketMQ 4.9.8). No
+//! answer contains a secret key.
 
 use std::sync::Arc;
 
@@ -27,7 +26,6 @@ fn require_access_control(
     broker.access.as_ref().ok_or_else(off)
 }
 
-/// Items of a comma list, without blanks around them.
 fn split_list(list: &str) -> Vec<String> {
     list.split(',')
         .map(str::trim)
@@ -36,7 +34,6 @@ fn split_list(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// Creates or changes an account (code 50).
 pub(crate) fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     let failure_code = response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED;
     let header: CreateAccessConfigRequest<'_> = request.header()?;
@@ -58,7 +55,6 @@ pub(crate) fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled
     Ok(success(request))
 }
 
-/// Deletes an account (code 51).
 pub(crate) fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     let failure_code = response::DELETE_ACL_CONFIG_FAILED;
     let header: DeleteAccessConfigRequest<'_> = request.header()?;
@@ -73,7 +69,6 @@ pub(crate) fn delete_account(broker: &Arc<Broker>, request: &Command) -> Handled
     Ok(success(request))
 }
 
-/// Replaces the global white list (code 53).
 pub(crate) fn update_white_list(broker: &Arc<Broker>, request: &Command) -> Handled {
     let failure_code = response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED;
     let header: UpdateGlobalWhiteAddrsConfigRequest<'_> = request.header()?;
@@ -89,7 +84,7 @@ pub(crate) fn update_white_list(broker: &Arc<Broker>, request: &Command) -> Hand
     Ok(success(request))
 }
 
-/// Returns the version of each ACL file, and a digest of the access rules by which brokers can be compared (code 52).
+/// Returns the version of each ACL file, and a digest of the access rules by which brokers can be compared.
 pub(crate) fn get_acl_versions(broker: &Arc<Broker>, request: &Command) -> Handled {
     let control = require_access_control(broker, response::SYSTEM_ERROR)?;
     let versions = control.versions();

@@ -1,8 +1,5 @@
-//! The broker's handlers with which `mqadmin backup` and a standby copy the commit log and the users (request codes
-//! 31041 to 31044).
-//!
-//! Besides messages, the commit log contains the metadata journal: snapshots of all topics, groups and offsets, and the
-//! changes to them. A backup must include a snapshot, so that the metadata can be restored.
+//! The handlers with which `mqadmin backup` and a standby copy the commit log and the users. A backup must include a
+//! snapshot, so that the tables can be restored.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,11 +18,9 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// How long a backup waits for the end of the log to be confirmed, that is, replicated so that no failover can truncate
-/// it.
+/// How long a backup waits for the end of the log to be confirmed, so that no failover can truncate it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The range of the log that a copy needs.
 struct CopyRange {
     first: i64,
     end: i64,
@@ -37,8 +32,7 @@ struct CopyRange {
 
 fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
     broker.log.refuse_while_corrupt()?;
-    // A master writes its first metadata snapshot when its metadata first changes. If that has not happened yet, write
-    // the snapshot now.
+    // A master writes its first snapshot only when its metadata first changes, which may not have happened yet.
     if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.log.writer()?.ensure_initial_snapshot()?;
     }
@@ -69,7 +63,7 @@ fn compressed_queue_list(broker: &Broker, first: i64) -> Result<Vec<u8>, Refusal
         .map_err(|error| Refusal::error(error.to_string()))
 }
 
-/// Starts a backup (code 31041). Returns the log range to copy and a compressed list of the queues.
+/// Returns the log range to copy and a compressed list of the queues.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
     if let Some(lag_problem) = broker.replication.lag_problem() {
@@ -94,7 +88,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(answer.with_body(compressed_queue_list(broker, range.first)?))
 }
 
-/// Tells a standby what to copy (code 31044), and notes how far it has come.
+/// Tells a standby what to copy, and notes how far it has come.
 pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     let not_yet = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
     if broker.config.get().is_slave() || broker.log.awaits_messages() {
@@ -149,10 +143,10 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(answer.with_body(compressed_queue_list(broker, first)?))
 }
 
-/// Returns a range of the commit log (code 31042). Two optional request fields change that:
+/// Returns a range of the commit log. Two optional request fields change that:
 ///
 /// - `BACKED_UP_FIELD`: the backup has succeeded. The broker stores the time for its metrics, and reads nothing.
-/// - `CORRUPT_FIELD`: the backup has found a corrupt record. The broker also scans the range for corruption.
+/// - `CORRUPT_FIELD`: the backup has found a damaged record. The broker also scans the range for damage.
 pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     let ReadLogRequest { offset, length } = request.header()?;
     if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
@@ -182,7 +176,6 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     }
 }
 
-/// Returns all users as JSON (code 31043).
 pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
     let access_control = broker
         .access

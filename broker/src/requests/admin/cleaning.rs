@@ -1,8 +1,4 @@
-//! Admin requests that free disk space: they delete expired consume queues, the queues of unknown topics, and expired
-//! commit log files.
-//!
-//! The *journal* consists of the metadata changes, such as topic deletions, that a master writes into its commit log
-//! and thereby replicates to its slaves.
+//! Admin requests that free disk space.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,8 +12,7 @@ use crate::state::Change;
 
 use super::super::context::{Handled, may_leave_to_master, success};
 
-/// Handles `CLEAN_EXPIRED_CONSUMEQUEUE`: deletes the files of queues whose messages have all expired. The queues'
-/// offsets are not reset.
+/// Deletes the files of queues whose messages have all expired. The queues' offsets are not reset.
 pub(crate) fn clean_expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = broker
         .store
@@ -30,7 +25,7 @@ pub(crate) fn clean_expired_queues(broker: &Arc<Broker>, request: &Command) -> H
     Ok(success(request))
 }
 
-/// Handles `CLEAN_UNUSED_TOPIC`: deletes the queues of topics that are not in the topic table.
+/// Deletes the queues of topics that are not in the topic table.
 pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
@@ -58,9 +53,8 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
     Ok(success(request))
 }
 
-/// Deletes the unused topics on a master, and returns their names. Holding the journal's writer keeps topics from being
-/// created meanwhile. The journal replicates the deletions, so master and slaves agree on the queue offsets if a topic
-/// is recreated later.
+/// Holding the journal's writer keeps topics from being created meanwhile. The journal replicates the deletions, so
+/// master and slaves agree on the queue offsets if a topic is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;
     let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));
@@ -73,8 +67,7 @@ fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     Ok(unused)
 }
 
-/// Handles `DELETE_EXPIRED_COMMITLOG`: deletes expired commit log files now, without waiting for the configured hour of
-/// the day. Refused while expiry is suspended.
+/// Deletes expired commit log files now, without waiting for the configured hour of the day.
 pub(crate) fn delete_expired_commit_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     if let Some(suspension) = broker.log.expiry_clock.suspension_reason() {
         return Err(Refusal::error(suspension));

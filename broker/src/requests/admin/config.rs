@@ -3,9 +3,6 @@
 //!
 //! Unlike in RocketMQ, only keys that take effect at once may be changed, an unknown key or invalid value is refused
 //! with an error that names it, and the configuration file keeps its comments and order.
-//!
-//! A key can also be set for all brokers in the *catalog*, the cluster-wide settings at the name servers. Those values
-//! form an *overlay* over the broker's local ones.
 
 use std::sync::Arc;
 
@@ -26,7 +23,7 @@ use crate::state::Change;
 
 use super::super::context::{AuthorizedRequest, Handled, PendingResponse, success};
 
-/// Returns the configuration as a properties file (code 26). With `ORIGINS_FIELD`, returns where the values come from.
+/// Returns the configuration as a properties file. With `ORIGINS_FIELD`, returns where the values come from.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     if request.ext.contains(ORIGINS_FIELD) {
         let origins = broker.catalog.keys.origins();
@@ -73,8 +70,7 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     found
 }
 
-/// Changes keys of this broker (code 25). With `CLUSTER_FIELD`, changes one key for all brokers, through the cluster's
-/// catalog.
+/// Changes keys of this broker. With `CLUSTER_FIELD`, changes one broker key in the catalog.
 pub(crate) fn update(
     broker: &Arc<Broker>,
     request: &Command,
@@ -104,7 +100,7 @@ pub(crate) fn update(
     }
 }
 
-/// Sets one key for all brokers in the catalog. An empty value removes it.
+/// An empty value removes the key.
 fn update_cluster(
     broker: &Arc<Broker>,
     sender: AuthorizedRequest,
@@ -127,14 +123,12 @@ fn update_cluster(
     }))
 }
 
-/// Validates and applies changes to this broker's own keys, and registers again if they affect routes.
 fn update_locally(
     broker: &Broker,
     request: &Command,
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, requested).map_err(Refusal::error)?;
-    // The topics whose retention these changes would shorten.
     let reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
     // their version changes. So setting this key must also raise the topics' version.
@@ -186,8 +180,6 @@ fn update_locally(
             ..refusal
         })?;
     }
-    // Answer once any shortened retention is durable. For a new `remotingAccessAddr`, also wait briefly for its
-    // registration at the name servers.
     Ok(PendingResponse::after(retention_write, success(request))
         .and_registered(update.changed("remotingAccessAddr")))
 }
@@ -196,8 +188,8 @@ fn update_locally(
 fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
-    // `local` is the configuration without the cluster-wide keys. It must be valid too, because the next start
-    // validates it before it has fetched those.
+    // `local` is the configuration without the overlay. It must be valid too, because the next start validates it
+    // before it has fetched the overlay.
     let mut local = broker.config.with_overlay(&[]);
     for entry in requested.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);

@@ -24,7 +24,6 @@ use crate::state::MAX_QUEUES;
 
 use super::super::context::{Handled, success};
 
-/// When message `offset` of a queue was stored, ms; `None` if that is not known.
 pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let time = broker
         .archive_reads
@@ -44,8 +43,6 @@ fn add_progress(
     queues: i32,
     table: &mut BTreeMap<MessageQueue, OffsetWrapper>,
 ) {
-    // Messages that are deleted before a group has consumed them count as lost, unless the group no longer subscribes
-    // to the topic.
     let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
         // The backlog below excludes deleted messages, so update the count of lost messages first.
@@ -73,7 +70,6 @@ fn add_progress(
     }
 }
 
-/// Returns a group's offsets in each queue, its rate and its lost messages (code 208).
 pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetConsumeStatsRequest<'_> = request.header()?;
     let group = header.consumer_group;
@@ -91,8 +87,6 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        // On request, omit the topics that the group is recorded as having stopped subscribing to. Always omit those to
-        // which its online members do not subscribe.
         let is_dropped_and_excluded = request.ext.contains(WITHOUT_DROPPED_FIELD)
             && is_offline_and_unsubscribed(broker, group, &topic);
         if is_dropped_and_excluded
@@ -129,7 +123,6 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     Ok(answer)
 }
 
-/// Returns the progress of all groups that the caller may see (code 317).
 pub(crate) fn stats_of_all_groups(
     broker: &Arc<Broker>,
     request: &Command,
@@ -179,7 +172,6 @@ pub(crate) fn stats_of_all_groups(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Returns the offset range and last store time of each queue of a topic (code 202).
 pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicStatsInfoRequest<'_> = request.header()?;
     let topic = header.topic;
@@ -192,7 +184,6 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
-        // Leave out empty queues that are no longer written.
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;
         }
@@ -211,7 +202,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 308: for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
+/// Returns, for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
 /// are ignored. As in RocketMQ, the result is `i64::MAX` if it is higher than the offset of the compared group.
 pub(crate) fn correction_offsets(
     broker: &Arc<Broker>,

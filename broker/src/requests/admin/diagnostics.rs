@@ -14,7 +14,6 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// Lists the corrupt ranges of the commit log (code 31000).
 pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut ranges = broker.store.log_store().damage().ranges();
     ranges.retain(|range| {
@@ -37,7 +36,6 @@ pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Lists the groups whose members have different subscriptions (code 31001).
 pub(crate) fn mixed_subscriptions(
     broker: &Arc<Broker>,
     request: &Command,
@@ -58,7 +56,6 @@ pub(crate) fn mixed_subscriptions(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Lists the waiting long polls by queue (code 31002).
 pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let pulls = broker
         .held
@@ -76,7 +73,6 @@ pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Lists the queue locks of ordered consumers (code 31003).
 pub(crate) fn queue_locks(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let locks = broker
         .locks

@@ -15,7 +15,6 @@ use super::super::context::{Handled, success};
 
 pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let query = LagQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
-    // The settings of the requested group, or else of all groups.
     let groups = match &query.group {
         Some(group) => Vec::from_iter(broker.groups.get(group)),
         None => broker.groups.snapshot().1,
@@ -34,7 +33,6 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
                 .is_none_or(|requested| requested == topic)
                 && rights.sees_group_in_topic(name, topic)
         });
-        // Each measurement also adds a sample to the lag history, from which the rates (`flow`) are computed.
         measurements.extend(
             topics
                 .into_iter()
@@ -56,7 +54,6 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
             group.topics.insert(measured.topic, lag);
         }
     }
-    // If the query names a topic, omit the groups that do not consume it.
     report
         .groups
         .retain(|_, group| query.topic.is_none() || !group.topics.is_empty());

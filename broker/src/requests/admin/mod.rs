@@ -1,15 +1,5 @@
-//! Handlers of admin requests (`AdminBrokerProcessor` of RocketMQ 4.9.8). Each re-exported function handles one
-//! request. Requests that change topics, groups or offsets are handled in the parent module.
-//!
-//! - `backup`: lets a backup tool copy the commit log and the users.
-//! - `cleaning`: deletes expired log files, expired consume queues, and the queues of unknown topics.
-//! - `config`: reads and changes the broker's configuration.
-//! - `consumption`, `lags`, `time_span`: the progress of consumer groups, as offsets, as lag and as timestamps.
-//! - `diagnostics`: lists corrupt records, long polls, conflicting subscriptions and queue locks.
-//! - `relay`: forwards a request to a connected consumer.
-//! - `runtime`: the broker's runtime stats.
-//! - `tables`: dumps whole metadata tables, for slaves and tools.
-//! - `usage`: the size and send rate of each topic.
+//! Handlers of admin requests (`AdminBrokerProcessor` of RocketMQ 4.9.8). Requests that change topics, groups or
+//! offsets are handled in the parent module.
 
 pub(crate) mod backup;
 mod cleaning;

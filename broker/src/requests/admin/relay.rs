@@ -1,5 +1,5 @@
-//! Admin requests that the broker forwards to one connected consumer: codes 307 and 309 (`AdminBrokerProcessor` of
-//! RocketMQ 4.9.8). The consumer's answer is returned unchanged.
+//! Admin requests that the broker forwards to one connected consumer (`AdminBrokerProcessor` of RocketMQ 4.9.8). The
+//! consumer's answer is returned unchanged.
 
 use bytes::Bytes;
 use minimq_common::acl::internal::AccessLevel;
@@ -16,7 +16,6 @@ use crate::services::Broker;
 
 use super::super::context::RequestContext;
 
-/// Asks a consumer for its runtime state (code 307).
 pub(crate) fn running_info(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -31,7 +30,6 @@ pub(crate) fn running_info(
     Ok(())
 }
 
-/// Makes a consumer process one stored message, given by its id (code 309).
 pub(crate) fn consume_directly(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -63,8 +61,7 @@ fn find_consumer(broker: &Broker, group: &str, client: &str) -> Result<Member, R
     Ok(member)
 }
 
-/// Forwards the request to `member` and relays its answer. With `message_offset`, the record at that log offset becomes
-/// the request's body.
+/// With `message_offset`, the record at that log offset becomes the request's body.
 fn relay(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -93,7 +90,6 @@ fn relay(
         if let Some(at) = message_offset {
             forwarded.ext.set("brokerName", &broker.identity.name);
             let broker_for_read = broker.clone();
-            // Reads from the local commit log, or from the archive if the log no longer has the offset.
             let read = move || {
                 broker_for_read
                     .archive_reads

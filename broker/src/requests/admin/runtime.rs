@@ -1,5 +1,5 @@
-//! The broker's runtime stats as a key-value table, which `mqadmin brokerStatus` shows: request code 28
-//! (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! The broker's runtime stats as a key-value table, which `mqadmin brokerStatus` shows (`AdminBrokerProcessor` of
+//! RocketMQ 4.9.8).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +26,6 @@ use super::super::context::{Handled, success};
 /// RocketMQ 4.9.8 reports the free buffers of a pool. mini-MQ has no pool, and reports that there are always enough.
 const NO_POOL: i32 = i32::MAX;
 
-/// Answers request code 28.
 pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut table = StatsTable::default();
     table.broker(broker);
@@ -61,7 +60,6 @@ impl StatsTable {
         self.0.insert(key.into(), value.to_string());
     }
 
-    /// Adds uptime, version, role and the current problems.
     fn broker(&mut self, broker: &Broker) {
         self.put("bootTimestamp", broker.started_ms);
         let seconds = (broker.clock.now_ms() - broker.started_ms).max(0) / 1000;
@@ -93,7 +91,6 @@ impl StatsTable {
                 self.put(IS_LONE_NODE, true);
             }
         }
-        // Topics whose deduplication window covers less time than configured.
         for window in broker.sends.dedup.stats() {
             if window.is_loaded && window.covered_s < window.configured_s {
                 self.put(format!("{SHORT_WINDOW}{}", window.topic), window.covered_s);
@@ -103,7 +100,6 @@ impl StatsTable {
         for (group, count) in broker.transactions.unasked.lock().counts() {
             self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
         }
-        // Messages that were deleted or corrupted before a group consumed them.
         for loss in broker.positions.losses.list() {
             if broker.clock.now_ms() - loss.last_ms < LOSS_REPORT_PERIOD_MS {
                 self.put(loss.key(), loss.messages);
@@ -300,7 +296,6 @@ fn format_capacity(space: Space) -> String {
     format!("Total : {total}, Free : {free}.")
 }
 
-/// A size as text: `n B`, or with one decimal `KiB`, `MiB`, ….
 fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {

@@ -11,10 +11,9 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::super::outgoing::{FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_OFFSETS, TOPIC_LIST};
 
-/// Handles `GET_ALL_TOPIC_CONFIG`: returns the settings of all topics that the caller may list.
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
-    // Also hide "unassigned" topics: the cluster has moved them away from this broker, which only keeps their messages.
+    // Also hide the topics that the cluster has moved away from this broker, which only keeps their messages.
     body.topic_config_table.retain(|name, topic| {
         rights.may_list([AccessLevel::List.on_topic(name)])
             && !broker.log.catch_up.is_unassigned(topic)
@@ -22,7 +21,7 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Handles `GET_ALL_CONSUMER_OFFSET`: returns the consumer offsets that the caller may see.
+/// Returns the consumer offsets that the caller may see.
 ///
 /// Other masters add the field `TOPIC_LIST` to learn which groups consume those topics. Their answer is flagged if it
 /// may be incomplete: `FROM_SLAVE` if this broker is not the master, and `HIDDEN_OFFSETS` if access control removed
@@ -52,12 +51,10 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
     Ok(answer.with_body(body.to_wire()))
 }
 
-/// Handles `GET_ALL_DELAY_OFFSET`: returns the delivery progress of each delay level.
 pub(crate) fn all_delay_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.delay.to_wrapper().to_wire()))
 }
 
-/// Handles `GET_SYSTEM_TOPIC_LIST_FROM_BROKER`: returns the names of the system topics.
 pub(crate) fn system_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let config = broker.config.get();
     let settings = &config.broker;

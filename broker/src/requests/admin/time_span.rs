@@ -12,11 +12,10 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::consumption::{queues_in_use, store_time};
 
-/// A time that is not known.
 const UNKNOWN: i64 = -1;
 
-/// Handles `QUERY_CONSUME_TIME_SPAN`. For each queue, returns the store times of the first, the last and the last
-/// consumed message, and the age of the next message to consume.
+/// For each queue, returns the store times of the first, the last and the last consumed message, and the age of the
+/// next message to consume.
 pub(crate) fn time_span(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumeTimeSpanRequest<'_> = request.header()?;
     let topic = header.topic;

@@ -1,5 +1,5 @@
-//! The admin request for the size of each topic (code 31141): message count, estimated bytes, send rate and time of the
-//! newest message.
+//! The admin request for the size of each topic: message count, estimated bytes, send rate and time of the newest
+//! message.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -82,8 +82,7 @@ fn refine_largest(mut estimates: Vec<&mut QueueEstimate>) {
     }
 }
 
-/// Counts a topic's messages and queues, over the same queues as the topic stats request (code 202). An internal topic
-/// may have no settings.
+/// Counts over the same queues as `topic_stats`. An internal topic may have no settings.
 fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);

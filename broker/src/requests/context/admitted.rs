@@ -7,7 +7,6 @@ use minimq_protocol::Command;
 use crate::base::Refusal;
 use crate::catalog::Requester;
 
-/// A request that has passed access control, and its sender's rights.
 pub(crate) struct AuthorizedRequest {
     pub(crate) request: Command,
     pub(crate) rights: Rights,
@@ -27,7 +26,6 @@ impl Requester for AuthorizedRequest {
         &self.rights
     }
 
-    /// Checks that the sender still has access to every topic and group that the request names.
     fn recheck_access(&self) -> Result<(), Refusal> {
         Ok(self.rights.require_named(&self.request)?)
     }

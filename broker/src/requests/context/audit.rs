@@ -16,7 +16,7 @@ use super::{Handled, RequestContext};
 /// Answers a request once its handler has finished, and writes the audit log line if the request is audited.
 pub(crate) struct AuditedResponder {
     responder: Responder,
-    /// The audit entry, which still lacks the result. `None` if the request is not audited or access control is off.
+    /// `None` if the request is not audited or access control is off.
     audit_entry: Option<AuditedChange>,
 }
 

@@ -9,8 +9,8 @@
 //! 3. The slave has no account, and its master may run an earlier release that does not know the fields. None are
 //!    added.
 //!
-//! A *gateway* is a proxy that relays a client's requests. IP white lists do not apply to a client behind one. A
-//! `Source` has the address of a connection's peer and, if the peer claims to be a gateway, that of its client.
+//! IP white lists do not apply to a client behind a gateway. A `Source` has the address of a connection's peer and, if
+//! the peer claims to be a gateway, that of its client.
 
 use std::net::IpAddr;
 
@@ -30,7 +30,6 @@ const CARRIED_FIELDS: [(&str, &str); 4] = [
     (SECURITY_TOKEN, "clientSecurityToken"),
 ];
 
-/// How a forwarded request is authenticated.
 #[derive(Clone, Copy)]
 pub(super) struct Signing {
     /// This broker has an account, and replaces the client's signature with its own.

@@ -21,10 +21,8 @@ use super::pending_queues::PendingQueues;
 #[derive(Debug)]
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last quota refusal of each throttled producer, by a hash of producer group and queue. Until the producer
-    /// resends the refused message, the sends pipelined behind it are refused too, to keep their order.
+    /// The last quota refusal of each interrupted queue (`send/quota.rs`).
     pub(crate) interrupted: HashMap<u64, Exceeded>,
-    /// Keeps the order of sends that have to wait for deduplication.
     pub(crate) pending_queues: PendingQueues,
     pub(crate) buffers: StoreBuffers,
     pub(crate) pending_dispatch: PendingDispatch,
@@ -54,29 +52,23 @@ impl CollectedSends {
         }
     }
 
-    /// Dispatches the appended messages to the consume queues, if that is still pending.
     pub(crate) fn dispatch_pending(&mut self) {
         self.pending_dispatch.dispatch();
     }
 
-    /// Queues a send until the end of the socket read.
     pub(crate) fn push(&mut self, command: Command) {
         self.requests.push(SendRequest::Parsed(command));
     }
 
-    /// Like `push`, for a send that the fast path has read straight from its frame.
     pub(crate) fn push_fast_path(&mut self, send: UsualSend) {
         self.requests.push(SendRequest::FastPath(send));
     }
 
-    /// Whether the read held no send.
     pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 }
 
-/// A received send request. The most common header format is read straight from the frame by a fast path (`UsualSend`).
-/// All others are `Parsed` by the general decoder.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a send must not allocate")]
 pub(crate) enum SendRequest {
@@ -99,7 +91,6 @@ impl SendRequest {
         }
     }
 
-    /// The `flag` field of the request's frame.
     pub(crate) fn flag(&self) -> i32 {
         match self {
             Self::FastPath(send) => send.flag,
@@ -115,7 +106,6 @@ impl SendRequest {
         })
     }
 
-    /// The request, to be passed on to another broker.
     pub(crate) fn to_command(&self) -> Option<Command> {
         match self {
             Self::FastPath(send) => send.to_command(),
@@ -123,7 +113,6 @@ impl SendRequest {
         }
     }
 
-    /// The request's decoded header, and its body.
     pub(crate) fn message(&self) -> Result<SendMessage<'_>, HeaderError> {
         Ok(match self {
             Self::FastPath(send) => SendMessage {
@@ -157,7 +146,6 @@ pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> O
     client_account.or_else(|| command.ext.get(ACCESS_KEY))
 }
 
-/// A send request with its plan: the validated description of what to append for it.
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
 /// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until the
@@ -165,7 +153,6 @@ pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,
-    /// Whether any message awaits dispatch.
     pub(crate) has_messages: bool,
 }
 

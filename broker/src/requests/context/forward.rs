@@ -33,10 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a forwarded request. The new master may have to wait for its slaves.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The requests from one socket read that are to be forwarded.
 #[derive(Debug)]
 pub(crate) struct ForwardQueue {
-    /// When the connection was opened.
     connected_at: Duration,
     requests: Vec<Command>,
 }
@@ -52,7 +50,6 @@ impl ForwardQueue {
     /// Whether this connection's requests are forwarded. Without elections, only connections from before the handover
     /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
     pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
-        // `open_since` is the start of the window, or `None` if it is closed.
         let applies = |since| self.connected_at <= since || broker.role.uses_elections();
         (broker.forwarding.open_since().is_some_and(applies) || is_slave_of_elected_master(broker))
             && !broker.stopping.is_cancelled()
@@ -102,7 +99,7 @@ impl ForwardQueue {
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
-                // A former master delays its shutdown while clients still use it. Record that one has done so just now.
+                // A former master delays its shutdown while clients still use it.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
                 pending.extend(later);
@@ -201,7 +198,7 @@ async fn connect_to_master(broker: &Broker) -> Option<Connection> {
         .ok()
 }
 
-/// Forwards the requests in a pipeline and relays the answers. Returns the requests to retry.
+/// Returns the requests to retry.
 async fn forward_batch(
     master: &Connection,
     signing: Signing,

@@ -40,13 +40,9 @@ pub(crate) use pending_queues::PendingQueues;
 pub(crate) use removal::Removal;
 pub(crate) use session::{RequestAfterSends, Session};
 
-/// The context in which one request is handled.
 pub(crate) struct RequestContext<'r, 'a> {
-    /// The broker.
     pub(crate) broker: &'r Arc<Broker>,
-    /// The state of the connection.
     pub(crate) session: &'r mut Session,
-    /// Where answers go.
     pub(crate) answers: &'r mut Answers<'a>,
     /// The sender's rights. Those on the resources that the request names have already been checked.
     pub(crate) rights: Rights,
@@ -58,14 +54,13 @@ pub(crate) type Handled = Result<Command, Refusal>;
 type BlockingWork =
     Box<dyn FnOnce(&Arc<Broker>, &Command) -> Result<PendingResponse, Refusal> + Send>;
 
-/// An answer, and what it still waits for.
 pub(crate) struct PendingResponse {
     answer: Command,
     /// The metadata change that must be durable first.
     change: PendingChange,
     awaits_registration: bool,
     awaits_group_discovery: bool,
-    /// A topic purge or deletion that the archive (tiered storage) must record first.
+    /// A topic purge or deletion that the archive must record first.
     removal: Option<Removal>,
     /// If set, this response is only a placeholder, which the future's result replaces.
     deferred: Option<BoxFuture<'static, Result<Self, Refusal>>>,
@@ -133,7 +128,6 @@ impl PendingResponse {
         }
     }
 
-    /// Waits for everything that the answer depends on, and returns it.
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
         if self.awaits_group_discovery {
@@ -154,7 +148,6 @@ impl PendingResponse {
         Ok(self.answer)
     }
 
-    /// Sends the answer now if it has nothing to wait for, and otherwise from a new task.
     pub(crate) fn send(self, broker: &Arc<Broker>, id: RequestId, answers: &mut Answers<'_>) {
         if id.oneway || !self.awaits_registration && self.change.is_durable(&broker.log) {
             return answers.answer(id, self.answer);
@@ -168,7 +161,6 @@ impl PendingResponse {
     }
 }
 
-/// Success without fields, body or remark.
 pub(crate) fn success(request: &Command) -> Command {
     Command::response_to(request, response::SUCCESS)
 }
@@ -179,12 +171,10 @@ pub(crate) fn success_default_remark(request: &Command) -> Command {
 }
 
 impl RequestContext<'_, '_> {
-    /// The connection of the request.
     pub(crate) fn connection(&self) -> &Connection {
         self.answers.connection()
     }
 
-    /// Runs a handler that sends its own answer. If the handler returns a refusal, sends that.
     pub(crate) fn serve(
         &mut self,
         request: Command,
@@ -196,7 +186,6 @@ impl RequestContext<'_, '_> {
         }
     }
 
-    /// Runs a handler on the task of the connection. Its answer may have to wait.
     pub(crate) fn run_inline<A: Into<PendingResponse>>(
         &mut self,
         request: &Command,
@@ -207,9 +196,8 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Runs `work` on the blocking pool, within the concurrency limit for admin requests, and answers when it is done.
-    /// For requests that read files or scan tables. If `work` waits for another process, it would hold up the other
-    /// admin requests, so its request code needs a separate limit in `permits::semaphore_for`.
+    /// Runs `work` within the concurrency limit for admin requests. If `work` waits for another process, it would hold
+    /// up the other admin requests, so its request code needs a separate limit in `permits::semaphore_for`.
     pub(crate) fn run_blocking<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
@@ -221,7 +209,6 @@ impl RequestContext<'_, '_> {
         )
     }
 
-    /// Like `run_blocking`, and passes the sender's rights to `work`.
     pub(crate) fn run_blocking_with_rights<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
@@ -233,8 +220,7 @@ impl RequestContext<'_, '_> {
         })
     }
 
-    /// Runs async `work` that waits for another process, and answers when it is done. `peer` is the kind of that
-    /// process, such as consumers or slaves. Each kind has its own concurrency limit.
+    /// Each kind of `peer`, such as consumers or slaves, has its own concurrency limit.
     pub(crate) fn run_awaiting_peer(
         &mut self,
         peer: Peer,
@@ -301,7 +287,6 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Sends a success answer with `header`.
     pub(crate) fn ok_with<'h>(&mut self, id: RequestId, header: &impl Header<'h>) {
         self.answers
             .answer_head(id, response::SUCCESS, None, Some(header), &[]);
@@ -322,7 +307,6 @@ pub(crate) fn reserve_request_bytes(
 }
 
 impl Refusal {
-    /// The answer to a request.
     pub(crate) fn to_answer(&self, id: RequestId) -> Command {
         let answer = Command::response(id, self.code).with_remark(&self.remark);
         match self.kind {

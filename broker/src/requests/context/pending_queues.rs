@@ -1,9 +1,9 @@
 //! Preserves the order of one connection's sends to a deduplicated topic (`dedup.window`) when they have to wait in
 //! separate tasks.
 //!
-//! A send waits while the topic's deduplication index loads. It also waits for the connection's earlier *removals*:
-//! requests that remove messages, such as the recall of a timed message. A resend of a removed message is not a
-//! duplicate, so the removal must take effect first.
+//! A send waits while the topic's window loads. It also waits for the connection's earlier *removals*: requests that
+//! remove messages, such as the recall of a timed message. A resend of a removed message is not a duplicate, so the
+//! removal must take effect first.
 //!
 //! A queue holds no requests, only their completion signals. For example, with the arrivals recall R1, send S1, recall
 //! R2, send S2, the ticket of S1 waits for R1, and that of S2 for S1 and R2.
@@ -16,12 +16,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::services::Broker;
 
-/// A queue for each topic on which the connection has unfinished requests.
 #[derive(Debug, Default)]
 pub(crate) struct PendingQueues(BTreeMap<String, PendingQueue>);
 
-/// The unfinished requests for one topic. The tokens are completion signals: each is cancelled when its request has
-/// taken effect.
+/// Each token is cancelled when its request has taken effect.
 #[derive(Debug, Default)]
 struct PendingQueue {
     removals: Vec<CancellationToken>,
@@ -64,7 +62,6 @@ impl PendingQueues {
             .ext
             .get("topic")
             .filter(|_| Trait::RemovesMessages.applies_to(command.code))?;
-        // Return `None` unless the topic is deduplicated.
         broker.sends.dedup.window_ms_of(topic)?;
         self.forget_finished();
         let done = CancellationToken::new();
@@ -90,8 +87,8 @@ impl PendingQueues {
 
     /// Called before the connection's next batch of sends. New sends must join a topic's queue as long as it exists, so
     /// a busy producer would keep it alive forever. Once the causes of the wait are gone (the removals are done and the
-    /// index is loaded), this waits for the queue's last send, and removes the queue. Queues that are still blocked are
-    /// left alone.
+    /// window is loaded), this waits for the queue's last send, and removes the queue. Queues that are still blocked
+    /// are left alone.
     pub(crate) async fn drain(&mut self, broker: &Broker) {
         for (topic, queue) in &self.0 {
             if let Some(last_send) = &queue.last_send

@@ -1,6 +1,5 @@
 //! Chooses the semaphore that limits the concurrency of a blocking request. Requests that may wait for a peer, such as
-//! a consumer or the archive (tiered storage), use that peer's semaphore, so that its outage does not block other
-//! requests.
+//! a consumer or the archive, use that peer's semaphore, so that its outage does not block other requests.
 
 use std::sync::Arc;
 
@@ -18,7 +17,6 @@ pub(super) fn semaphore_for(broker: &Broker, command: &Command) -> Arc<Semaphore
     }
 }
 
-/// The kind of peer that the request's handler may wait for, or `None` if it does only local work.
 fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
     match command.code {
         request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => Some(Peer::Consumers),
@@ -26,7 +24,7 @@ fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
         request::RECALL_MESSAGE | request::BEGIN_BACKUP | request::FOLLOW_LOG => Some(Peer::Slaves),
         request::DESCRIBE_FOR_SDK => {
             // A proxy asks about a consumer group for its client. If the group is unknown here, the handler may wait
-            // for the other broker sets (brokers with another broker name).
+            // for the other broker sets.
             let group = command.ext.get("consumerGroup")?;
             (!broker.groups.contains(group)).then_some(Peer::OtherSets)
         }

@@ -1,5 +1,5 @@
-//! Delays the answer to a topic's purge or deletion until the topic's manifest in the archive (tiered storage) records
-//! it. Until then, a restore from the archive would bring the messages back.
+//! Delays the answer to a topic's purge or deletion until the topic's manifest in the archive records it. Until then, a
+//! restore from the archive would bring the messages back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,20 +10,19 @@ use minimq_protocol::header::TROUBLE;
 use crate::archiver::Archiver;
 use crate::base::Refusal;
 
-// Both timeouts limit the wait for the manifest's update. They are shorter than the admin tools' request timeouts.
+// Both timeouts are shorter than those of the admin tools' requests.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(6);
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A removal that this broker has already applied locally: of a topic's messages (purge), or of the topic itself.
+/// A removal that this broker has already applied locally.
 pub(crate) enum Removal {
     Purge { topic: String },
     Deletion { topic: String },
 }
 
 impl Removal {
-    /// Waits for the manifest's update, then returns `answer`, the prepared success response. If the update fails, a
-    /// purge returns an error instead. A deletion still succeeds, with a warning in the remark and in the header field
-    /// `TROUBLE`.
+    /// If the manifest's update fails, a purge returns an error instead. A deletion still succeeds, with a warning in
+    /// the remark and in the header field `TROUBLE`.
     pub(super) async fn wait_until_recorded(
         self,
         archiver: &Arc<Archiver>,

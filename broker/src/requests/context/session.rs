@@ -19,23 +19,16 @@ use super::forward::ForwardQueue;
 /// Index of the listener for RocketMQ's VIP port, `listenPort` minus 2.
 const VIP_LISTENER: usize = 1;
 
-/// The state of one connection.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// The send requests of the current socket read. They are appended to the commit log as one batch.
     pub(crate) sends: CollectedSends,
-    /// Other requests of the current read, which must run after the sends that preceded them.
     pub(crate) after_sends: Vec<RequestAfterSends>,
-    /// Requests of the current read that wait until the broker has caught up with the catalog (the cluster-wide
-    /// metadata). `None` if the broker is up to date.
+    /// Requests of the current read that wait until the broker has caught up with the catalog. `None` if it is up to
+    /// date.
     pub(crate) awaiting_catalog: Option<Vec<Command>>,
-    /// Requests of the current read that this broker forwards to a new master.
     pub(crate) forwarded: ForwardQueue,
-    /// Cached statistics counters for this connection's pulls.
     pub(crate) pull_stats: GetCache,
-    /// The offsets that this connection has asked for and read at.
     pub(crate) reads: ConnectionReads,
-    /// Measures the latency of each stage of handling this connection's sends.
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,
@@ -61,7 +54,6 @@ impl Session {
         }
     }
 
-    /// Where the requests come from, for access control.
     pub(crate) fn source(&self) -> Source {
         source_of(&self.connection)
     }

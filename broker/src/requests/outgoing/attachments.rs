@@ -1,9 +1,5 @@
-//! Detects filter attachments that other broker sets (a master and its slaves) have, but that this broker lacks,
-//! because it was down or joined later. An attachment binds a deployed filter to a consumer group and a topic.
-//!
-//! Without it, this broker would serve the group unfiltered messages. So missing attachments are recorded in
-//! `filters.missing`, and the broker gives the group nothing from that topic until an operator repeats the attach or
-//! detach. Nothing is copied automatically.
+//! Detects the attachments that other broker sets have and this one lacks. `consume/filters/missing.rs` says what
+//! follows from that.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +17,6 @@ use super::peers::RemotePeers;
 /// Both timeouts are short, because startup waits for the first comparison.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum time between two comparisons.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Compares this broker's attachments with those of each other set, until it lacks none of them. That set is
@@ -29,7 +24,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
-    /// The sets that need no further comparison.
     settled: HashSet<String>,
 }
 
@@ -58,8 +52,8 @@ impl AttachmentCheck {
         }
     }
 
-    /// Runs one comparison. Returns whether all sets that the name servers know are settled. A broker that has a
-    /// catalog (the cluster-wide settings) gets its attachments from there, and asks no set.
+    /// Returns whether all sets that the name servers know are settled. A broker that has a catalog gets its
+    /// attachments from there, and asks no set.
     pub(crate) async fn compare(&mut self) -> bool {
         if self.filters.log.tables().catalog.version().is_some() {
             self.filters.missing.forget_all();
@@ -72,15 +66,12 @@ impl AttachmentCheck {
         let answers = join_all(calls).await;
         for (set, answer) in sets.keys().zip(answers) {
             let is_settled = match answer {
-                // `compare_with` records the missing attachments, and returns whether there are none. `hidden` is the
-                // number of attachments that this broker's account may not see.
                 Ok(found) => self.filters.compare_with(set, found.visible, found.hidden),
                 // Apache RocketMQ and early mini-MQ releases have no deployed filters.
                 Err(PeerError::Refused {
                     code: response::REQUEST_CODE_NOT_SUPPORTED,
                     ..
                 }) => true,
-                // The set is unreachable or busy: ask again in the next round.
                 Err(
                     PeerError::Call(_)
                     | PeerError::Refused {
@@ -88,7 +79,6 @@ impl AttachmentCheck {
                         ..
                     },
                 ) => false,
-                // After any other refusal, such as denied access, warn once and stop asking.
                 Err(error) => {
                     tracing::warn!(
                         set, %error,

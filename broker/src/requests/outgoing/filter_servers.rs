@@ -1,6 +1,4 @@
-//! The broker's RPCs to filter servers, the separate processes that run the filters which operators deploy.
-//! An *attachment* binds a filter (a WebAssembly module or an expression) to a consumer group and a topic. A *runner*
-//! is a registered filter server that supports these two requests:
+//! The broker's calls to runners, which support these two requests:
 //!
 //! - `LOAD_FILTER` compiles a filter, and starts it for an attachment.
 //! - `JUDGE_MESSAGES` evaluates messages, and names the filter only by the attachment's id. A server that lacks the
@@ -35,13 +33,11 @@ const SERVER_WAIT: Duration = Duration::from_secs(3);
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Time for a filter server to evaluate a batch.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for a filter server to compile a module. Admin tools time out after 15 s.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The filter servers that have registered at this broker.
 pub(crate) struct ConnectedFilterServers {
     pub(crate) filter_servers: Arc<FilterServerRegistry>,
     pub(crate) stopping: CancellationToken,
@@ -130,7 +126,7 @@ impl FilterRunner for ConnectedFilterServers {
 }
 
 impl ConnectedFilterServers {
-    /// Sends messages to a filter server for evaluation, and returns its answer. If that server fails, tries another.
+    /// If a filter server fails, this tries another.
     async fn request_evaluation(
         &self,
         attached: &ActiveAttachment,
@@ -147,8 +143,7 @@ impl ConnectedFilterServers {
             Purpose::Delivery { max_kept } => request.with_ext(MAX_KEPT, &max_kept.to_string()),
             Purpose::Trial => request.with_ext(DRY_RUN, "true"),
         };
-        // `affinity` picks the server. Each queue stays with one server, and the queues of a topic are spread over all
-        // of them.
+        // Each queue stays with one server, and the queues of a topic are spread over all of them.
         let affinity =
             (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
         let started = Instant::now();
@@ -177,7 +172,6 @@ impl ConnectedFilterServers {
     }
 }
 
-/// Concatenates the records, without their bodies if the filter does not read bodies.
 fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8> {
     if !attached.ignores_bodies.load(Ordering::Relaxed) {
         let whole: Vec<_> = messages.iter().map(MessageView::raw).collect();
@@ -193,7 +187,6 @@ fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8>
     records
 }
 
-/// Sends the request to one server. If that answers `QUERY_NOT_FOUND`, loads the filter there and retries.
 async fn evaluate_on(
     registry: &FilterServerRegistry,
     server: &Connection,

@@ -1,5 +1,5 @@
 //! When a gRPC client uses a consumer group that this broker lacks, copies the group's settings from another broker set
-//! (a master and its slaves) of the cluster.
+//! of the cluster.
 //!
 //! The client's requests arrive through the gRPC proxy, but the broker fetches the settings itself. If it accepted
 //! settings sent with a request, any consumer could create a group.
@@ -47,7 +47,6 @@ pub(crate) async fn copy_missing_group(
     })
 }
 
-/// For each other set of this cluster, the address of its master, or else of a slave.
 async fn addresses_of_other_sets(metadata: &Metadata, client: &Client) -> Vec<String> {
     let lookup = SetLookup {
         peers: &RemotePeers(client.clone()),
@@ -61,7 +60,7 @@ async fn addresses_of_other_sets(metadata: &Metadata, client: &Client) -> Vec<St
         .collect()
 }
 
-/// Asks all `addresses` for the group. Returns the address of one broker that has it, and the settings there.
+/// Returns the address of one broker that has the group, and the settings there.
 async fn fetch_group_settings<'a>(
     client: &Client,
     addresses: &'a [String],

@@ -1,5 +1,4 @@
-//! The network implementation of the `NameServers` trait, through which the broker reads and changes the cluster-wide
-//! metadata that the name servers store.
+//! The network implementation of the `NameServers` trait, through which the broker reads and changes the catalog.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Notifies the members of a consumer group when its membership has changed, so that they rebalance their queues.
-//! `broker.notices` is the set of changed groups that have not been notified yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,6 @@ use crate::services::Broker;
 /// Changes within this time cause one notification.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// Notifies the members of changed groups. Ends when the broker stops.
 pub(crate) async fn send_notices(broker: Arc<Broker>) {
     loop {
         tokio::select! {

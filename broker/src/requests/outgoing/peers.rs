@@ -1,9 +1,4 @@
-//! The network implementation of the `Peers` trait: encodes this broker's RPCs to name servers and other brokers, and
-//! decodes the answers. The trait documents each call.
-//!
-//! A *set* is a master and its slaves. The *catalog* is the cluster-wide settings on the name servers. An *attachment*
-//! applies a server-side filter to a consumer group and topic. A topic's *readers* are the groups that consume it.
-//! A *report* is a broker's heartbeat to the name servers that elect masters.
+//! The network implementation of the `Peers` trait, which documents each call.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -64,10 +59,8 @@ pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";
 /// A field of the answer to a request with [`TOPIC_LIST`]: the answering broker is not the master.
 pub(crate) const FROM_SLAVE: &str = "fromSlave";
 
-/// Reaches other servers through the wrapped remoting client.
 pub(crate) struct RemotePeers(pub(crate) Client);
 
-/// The deployed filters that another broker applies.
 pub(super) struct Attachments {
     pub(super) visible: Vec<FilterAttachment>,
     /// How many more there are, which this broker's account may not see.
@@ -94,7 +87,6 @@ impl RemotePeers {
         )
     }
 
-    /// Sends a request, and decodes the answer with `read`, whatever its response code.
     fn call_accepting_any_code<T>(
         &self,
         target: Target<'_>,
@@ -107,7 +99,7 @@ impl RemotePeers {
         Box::pin(async move { read(client.call(&address, request, timeout).await?) })
     }
 
-    /// Sends a request, and decodes a successful answer with `read`. Any other response code is an error.
+    /// Any response code but success is an error.
     fn call<T>(
         &self,
         target: Target<'_>,
@@ -136,7 +128,6 @@ fn malformed_answer(why: impl std::fmt::Display) -> PeerError {
     }
 }
 
-/// Reads the answer to `GET_BROKER_RUNTIME_INFO`.
 fn runtime_table(answer: Command) -> Result<BTreeMap<String, String>, PeerError> {
     let stats = KvTable::from_json(&answer.body).map_err(malformed_answer)?;
     Ok(stats.table)

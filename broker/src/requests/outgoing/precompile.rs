@@ -1,7 +1,5 @@
-//! Makes the filter servers (the processes that run message filters) compile WebAssembly modules before a consumer
-//! group needs them. Compiling a large module can take minutes, which would otherwise stall the group after a failover
-//! or a restart. An operator *deploys* versions of a filter's module to the broker, and *attaches* one to a group.
-//! Modules are identified by their hashes.
+//! Makes the filter servers compile modules before a consumer group needs them. Compiling a large module can take
+//! minutes, which would otherwise stall the group after a failover or a restart.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +16,9 @@ use crate::state::DeployedFilterTable;
 
 use super::filter_servers::load;
 
-/// Interval between checks for new modules and new filter servers.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Periodically sends the needed modules to each filter server that has not compiled them all. Runs on masters and
-/// slaves alike, and never returns.
+/// Runs on masters and slaves alike, and never returns.
 pub(crate) async fn keep_precompiling(
     registry: &FilterServerRegistry,
     deployed: &DeployedFilterTable,
@@ -69,7 +65,6 @@ fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
         .iter()
         .filter(|version| attached.contains(&version.hash));
     let mut needed = Vec::from_iter(in_use.chain(newest.into_values()));
-    // Attached modules first, and the largest first within each class.
     needed.sort_by_key(|&version| {
         (
             !attached.contains(&version.hash),
@@ -94,7 +89,6 @@ async fn precompile(
         let Some(module) = deployed.module(hash) else {
             continue;
         };
-        // `None`: only compile the module, without starting it for a group.
         let Ok(answer) = load(registry, server, None, &module).await else {
             return;
         };

@@ -1,6 +1,4 @@
-//! Sends transaction checks (`AbstractTransactionalMessageCheckListener` of RocketMQ 4.9.8). A *half message* is a
-//! transactional message that is neither committed nor rolled back yet. It waits in a system topic, with its real topic
-//! and queue in its properties. A *check* asks a producer of its group for the transaction's outcome.
+//! Sends transaction checks (`AbstractTransactionalMessageCheckListener` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 
@@ -20,7 +18,6 @@ use crate::transaction::{Asker, Producers, real_queue};
 /// Maximum number of connections that are tried for one check.
 const MAX_ATTEMPTS: usize = 3;
 
-/// The producers that are connected to this broker.
 pub(crate) struct ConnectedProducers {
     pub(crate) identity: Arc<Identity>,
     pub(crate) clients: Arc<ClientRegistry>,
@@ -48,8 +45,8 @@ impl Producers for ConnectedProducers {
             .is_some_and(|(topic, _)| !self.reachable_producers(group, topic).is_empty())
     }
 
-    /// Sends a check for the half message `message` to one producer. Before each check, the caller appends a new copy
-    /// of the half message to the log; `properties` and `stored` describe that copy.
+    /// Before each check, the caller appends a new copy of the half message to the log; `properties` and `stored`
+    /// describe that copy.
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
         let parsed = properties.properties();
         let group = parsed.get(property::PGROUP).unwrap_or_default();
@@ -91,7 +88,6 @@ impl Producers for ConnectedProducers {
             offset_msg_id: Some(&id),
             bname: Some(&self.identity.name),
         };
-        // Try the producers in round-robin order, until one request is sent.
         let first_index = self.asker.next_index();
         for n in 0..members.len().min(MAX_ATTEMPTS) {
             let Some(member) = members.get(first_index.wrapping_add(n) % members.len()) else {

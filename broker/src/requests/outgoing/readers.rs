@@ -1,21 +1,14 @@
-//! A background task that keeps existing consumer groups from skipping messages when their topic is extended to this
-//! broker. Such a group has no offsets here, so it would be treated as new and might start at the end of the queues. To
-//! find these groups, the task runs *discovery rounds*:
+//! Finds the *readers* of each topic, the groups that consume it at other broker sets. `consume/positions/new_sets.rs`
+//! says why, and how a group that was mistaken for a new one is rewound. The task runs *discovery rounds*:
 //!
-//! 1. `find_sets` gets the other broker sets (each a master and its slaves) from the name servers.
-//! 2. `ask_sets` asks them for the *readers* of each topic, the groups that consume it there, and *adopts* these: gives
-//!    them offsets at the beginning of the queues here.
+//! 1. `find_sets` gets the other broker sets from the name servers.
+//! 2. `ask_sets` asks them for the readers, and *adopts* these: gives them offsets at the beginning of the queues here.
 //! 3. `publish` tells the handlers of offset requests, through `positions.new_sets`, about which topics all sets have
 //!    answered. On the other topics, every group without offsets starts at the beginning.
 //!
 //! Each set is asked about each topic once, as early as possible: a group that appears after the answer really is new,
 //! and chooses its own start. The list of pending topics is not persisted, so a new master asks again. The first
 //! request to a set is a *greeting*, which tells that set about this one and makes it run its own discovery.
-//!
-//! A set that is down may be unknown to the name servers, so its readers can still be mistaken for new groups. The
-//! broker therefore records each *late start* (a group without offsets starts after the first message), together with
-//! the sets that have answered (`confirming_sets`). If another set later names that group as a reader, `has_skipped`
-//! decides whether to *rewind* the group to the beginning.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -81,7 +74,6 @@ struct OtherSet {
     is_greeted: bool,
 }
 
-/// The state of the discovery, kept between rounds.
 struct Discovery<'a> {
     client: DiscoveryClient<'a>,
     /// This master's application topics, each with whether it is readable.
@@ -95,7 +87,6 @@ struct Discovery<'a> {
     sets: Option<BTreeMap<String, OtherSet>>,
 }
 
-/// Sends the discovery's RPCs, and applies their results to this broker.
 #[derive(Clone, Copy)]
 struct DiscoveryClient<'a> {
     broker: &'a Arc<Broker>,
@@ -108,10 +99,7 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // An offset request for a new topic should wait until a round has handled that topic. For this, the broker numbers
-    // its registrations at the name servers, and `last_covered_registration` is the last one whose topics a round has
-    // handled. `None` means that this task does not run, so that nothing waits. Set it before the task is first polled,
-    // so that early requests wait too.
+    // Set this before the task is first polled, so that early offset requests wait for a round too.
     broker
         .positions
         .new_sets
@@ -163,7 +151,6 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
             backoff = DISCOVERY_INTERVAL.min(backoff * 2);
         }
         let previous_failure = std::mem::replace(&mut *progress_state.failure.lock(), failure);
-        // Log only the first of consecutive failures.
         if let Some(problem) = progress_state
             .problem()
             .filter(|_| previous_failure.is_none())
@@ -183,7 +170,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
 }
 
 impl Discovery<'_> {
-    /// Refreshes the list of other sets from the name servers. Returns `false` if no name server has answered.
+    /// Returns `false` if no name server has answered.
     async fn find_sets(&mut self) -> bool {
         let Some(routes) = self.client.other_sets().await else {
             return false;
@@ -200,8 +187,7 @@ impl Discovery<'_> {
             set.addresses = route.broker_addrs;
             set.last_listed = Instant::now();
         }
-        // An unlisted set may return, and is kept, unless the catalog (the cluster-wide metadata) says that it was
-        // removed for good.
+        // An unlisted set may return, and is kept, unless the catalog says that it was removed for good.
         let catalog = &self.client.broker.log.tables().catalog;
         let is_retired = |name: &str| {
             catalog
@@ -238,7 +224,7 @@ impl Discovery<'_> {
         }
     }
 
-    /// Asks every set about its pending topics. Fails with the reason why a topic is still pending.
+    /// Fails with the reason why a topic is still pending.
     async fn ask_sets(&mut self) -> Result<(), String> {
         self.refresh_topics();
         let Self {
@@ -274,7 +260,7 @@ impl Discovery<'_> {
         join_all(queries).await.into_iter().collect()
     }
 
-    /// Refreshes the list of topics. A slave stores no offsets, so its list is empty.
+    /// A slave stores no offsets, so its list is empty.
     fn refresh_topics(&mut self) {
         let broker = self.client.broker;
         let deleted_topics = &broker.positions.new_sets.deleted_topics;
@@ -310,7 +296,6 @@ impl Discovery<'_> {
         deleted_topics.lock().retain(|name| !deleted.contains(name));
     }
 
-    /// Adds a topic to the list, or updates it. A new topic becomes pending at every set.
     fn record_topic(&mut self, name: &str, is_readable: bool) {
         if self.topics.insert(name.to_owned(), is_readable).is_none() {
             for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
@@ -319,7 +304,6 @@ impl Discovery<'_> {
         }
     }
 
-    /// Removes a topic from the list, with all that is known of its readers.
     fn forget_topic(&mut self, name: &str) {
         self.topics.remove(name);
         for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
@@ -394,8 +378,7 @@ impl OtherSet {
         }
     }
 
-    /// Asks this set, called `name`, about its pending topics, and adopts their readers. A topic stays pending unless
-    /// the set's master gives a complete answer.
+    /// A topic stays pending unless the set's master gives a complete answer.
     async fn ask(&mut self, client: DiscoveryClient<'_>, name: &str) -> Result<(), AdoptionError> {
         // The lowest id is the master, if the set has one.
         let (&id, address) = self

@@ -1,4 +1,4 @@
-//! The debugging request that lists the raw entries of a consume queue (code 321).
+//! The debugging request that lists the raw entries of a consume queue.
 //!
 //! With `enableConsumeQueueExt`, an entry may point to an *extension unit* in a separate file. The unit holds the tag
 //! hash, and a Bloom filter bit map of the groups whose SQL filters match the message.
@@ -19,7 +19,6 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// Maximum number of entries in one answer.
 const MAX_ENTRIES: i32 = 10_000;
 
 /// Lists the entries from `header.index` on. If the request names an online group, also reports whether each entry
@@ -43,7 +42,6 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
     };
     let group = header.consumer_group.filter(|group| !group.is_empty());
     let subscription = group.and_then(|group| {
-        // `?` returns if the group is offline; `.1` is its subscription to the topic, if any.
         let subscription = broker.clients.subscription(group, topic)?.1;
         if let Some(subscription) = &subscription {
             body.subscription_data = Some(subscription.data.clone());

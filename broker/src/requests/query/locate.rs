@@ -1,5 +1,5 @@
-//! Finds messages by key or id across all topics that the caller may read, and reports the delivery state of each (code
-//! 31009). Searches first the commit log, and then the archive (tiered storage).
+//! Finds messages by key or id across all topics that the caller may read, and reports the delivery state of each.
+//! Searches first the commit log, and then the archive.
 //!
 //! One message can have several records: in an internal topic while it is delayed or uncommitted, in the topic to which
 //! it was sent, and in a group's retry or dead-letter topic. So `record.topic()`, where a record is stored, may differ
@@ -160,7 +160,6 @@ impl Search<'_> {
         Ok(oldest.min(store.log().min_offset().get()))
     }
 
-    /// Searches the archive for records below the log offset `log_start`.
     fn search_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {
         let archive = &self.broker.archive_reads;
         let timeout = match self.topic {
@@ -200,22 +199,17 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// How many more messages the answer may contain.
     fn remaining_capacity(&self) -> usize {
         let max = usize::try_from(self.query.max).unwrap_or(0);
         max.min(MAX_CANDIDATES)
             .saturating_sub(self.answer.messages.len())
     }
 
-    /// Adds a candidate record to the answer, if it has the key, has not expired or been purged, and the caller may see
-    /// it.
     fn add_if_match(&mut self, record: MessageView) -> Result<(), Refusal> {
         if !has_key(&record, &self.query.key) || self.broker.log.is_gone(&record) {
             return Ok(());
         }
         let state = RecordState::of(self.broker, &record)?;
-        // If the request names a topic, skip a record that is neither stored in that topic nor a copy of a message sent
-        // to it.
         let is_in_named_topic = self.topic == Some(record.topic());
         if !is_in_named_topic && self.topic.is_some_and(|topic| topic != state.topic) {
             return Ok(());
@@ -232,9 +226,8 @@ impl Search<'_> {
             failure.stored_ms = record.store_timestamp();
             self.answer.failures.push(failure);
         }
-        // The stage says where the message is now, such as in a queue or waiting on a timer. A record has none once the
-        // message has moved on, like a timer that has fired. List such a record only if the request names the topic in
-        // which it is stored.
+        // A record has no stage once the message has moved on, like a timer that has fired. List such a record only if
+        // the request names the topic in which it is stored.
         if let Some(stage) = state.stage.or(is_in_named_topic.then_some(Stage::Queued))
             && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
             && self
@@ -246,7 +239,6 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Appends a message to the answer, or sets `is_cut` if the answer is full.
     fn push_location(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
         self.record_bytes += record.size();
         self.answer.is_cut |= self.remaining_capacity() == 0
@@ -271,7 +263,7 @@ impl Search<'_> {
     }
 }
 
-/// Whether the record really has `key`. The index compares only hashes.
+/// The index compares only hashes.
 fn has_key(record: &MessageView, key: &str) -> bool {
     let keys = record.keys().into_iter().flat_map(|keys| keys.split(' '));
     keys.chain(record.unique_key())

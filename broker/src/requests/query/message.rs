@@ -1,4 +1,4 @@
-//! Requests that look up messages by key or by log offset, in the commit log and in the archive (tiered storage).
+//! Requests that look up messages by key or by log offset, in the commit log and in the archive.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::super::context::{Handled, success};
 /// Maximum bytes of messages in one answer: the largest frame, less its header.
 const MAX_ANSWER_BYTES: usize = 16_000_000;
 
-/// Finds a topic's messages by key (code 12). The index holds only hashes, so the client has to compare the keys.
+/// The index holds only hashes, so the client has to compare the keys.
 pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: QueryMessageRequest<'_> = request.header()?;
     let requested = match header.unique_key_query {
@@ -119,7 +119,6 @@ fn concat_newest(records: &[Bytes]) -> Bytes {
     body.freeze()
 }
 
-/// Returns the message at a log offset (code 33).
 pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ViewMessageRequest = request.header()?;
     let missing = |why: &str| {

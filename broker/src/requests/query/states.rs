@@ -79,8 +79,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // This topic holds uncommitted transactional messages. Each time the broker asks the producer for the outcome,
-        // it copies the record to the end of the queue. So only a record that it has not asked about yet is current.
+        // Each check copies a half message to the end of its queue, so only a record that has not been checked yet is
+        // current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -127,7 +127,6 @@ fn state_of_retry_or_dead_letter(
     })
 }
 
-/// The record's state in each group of its topic that the caller may see, sorted by group name.
 pub(super) fn group_states(
     broker: &Broker,
     record: &MessageView,
@@ -188,8 +187,7 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
             Consumption::Passed
         }
     };
-    // A group that acknowledges single messages (POP) tracks its unacknowledged ones as runs of consecutive offsets;
-    // `delivered_ms` is 0 for a run that was never delivered. Its cursor is the first offset that it has not taken yet.
+    // `delivered_ms` is 0 for a run that was never delivered.
     let pop_state = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
             Some(run) if run.delivered_ms > 0 => Consumption::InFlight,

@@ -18,15 +18,12 @@ use crate::services::Broker;
 /// A send that is in the commit log and not acknowledged yet.
 pub(super) struct StoredSend {
     pub(super) id: RequestId,
-    /// The ids and offsets of its messages.
     pub(super) receipt: Receipt,
-    /// Which durability the acknowledgement requires. It also determines the final response code.
     pub(super) confirmation: Confirmation,
 }
 
 impl StoredSend {
-    /// Calls `write` with the request id, response code and header of the acknowledgement. `durability_code` is the response code
-    /// with which the wait for the flush and for slaves has ended.
+    /// `durability_code` is the response code with which the wait for the flush and for slaves has ended.
     pub(super) fn acknowledge(
         &self,
         config: &BrokerConfig,
@@ -65,7 +62,6 @@ pub(super) fn refusal_answer(config: &BrokerConfig, id: RequestId, refusal: &Ref
 
 /// Stored sends that are acknowledged together, so that they need one waiter on the log and wake their connection once.
 pub(super) struct PendingAcks {
-    /// Collects the answers, and sends them on the producer's connection.
     pub(super) deferred: DeferredAnswers,
     sends: Vec<StoredSend>,
     /// The offset up to which the commit log must be durable.

@@ -1,11 +1,5 @@
 //! The main path of a send: plan, store, respond. A connection collects the sends that arrive in one read from its socket, so that
 //! they share one acquisition of the append lock and are answered together.
-//!
-//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored.
-//!
-//! A send to a deduplicated topic may have to wait, for example while the topic's recent messages are loaded. It is
-//! then *parked*: a separate task stores and answers it. To keep their order, the connection's later sends to that
-//! topic are parked behind it, in `PendingQueues`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +18,6 @@ use super::batch::{Batch, recycle_list};
 use super::quota::QuotaCheck;
 use super::respond::SendResponder;
 
-/// Stores and answers the sends that the session has collected.
 pub(crate) async fn append_collected(
     broker: &Arc<Broker>,
     session: &mut Session,
@@ -54,7 +47,7 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
-    // Record that messages await dispatch to the consume queues, which happens after the answers are written.
+    // The messages are dispatched after the answers are written.
     collected.pending_dispatch.has_messages = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
@@ -63,7 +56,6 @@ pub(crate) async fn append_collected(
 
     batch.recycle();
     collected.requests = recycle_list(requests);
-    // End the last stage, answering, of the latency measurement.
     session.timer.stage();
 }
 
@@ -81,9 +73,9 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     }
 }
 
-/// With `quickFailover`, a master often lacks slaves for just a moment: it may write only under a short lease from
-/// them, which any stall lets expire, and a newly elected master has none yet. So sends wait for the slaves instead of
-/// failing, until `timings.master_wait` after the master began to refuse sends.
+/// With `quickFailover`, a master often lacks slaves for just a moment: any stall lets their short lease expire, and a
+/// newly elected master has none yet. So sends wait for the slaves instead of failing, until `timings.master_wait`
+/// after the master began to refuse sends.
 async fn wait_for_slaves(broker: &Broker) {
     let Some(since) = broker.slaves.refusing_sends_since() else {
         return;
@@ -106,7 +98,6 @@ fn plan_all<'b: 'q, 'q>(
     let broker = responder.broker;
     for request in requests {
         let planned = match request.message() {
-            // The send exceeds a rate quota, and `admit_or_refuse` has refused it.
             Ok(message) if !quotas.admit_or_refuse(request, &message.header, responder.answers) => {
                 continue;
             }

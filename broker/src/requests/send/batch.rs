@@ -1,6 +1,4 @@
-//! A `Batch` holds the sends of one connection that are appended to the commit log together. Each send is *planned*
-//! (validated and assigned to a queue) and added as a `Planned` pair of request and plan. Then the batch is stored, and
-//! yields a result for each send. One send may hold several messages.
+//! The sends of one connection that are appended to the commit log together. One send may hold several messages.
 //!
 //! A batch takes its buffers from the connection and returns them, so that an ordinary send allocates nothing.
 
@@ -62,7 +60,6 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// Fails on a broker that is not a master.
     pub(super) fn check_master(&self) -> Result<(), Refusal> {
         self.planner.check_master()
     }
@@ -89,7 +86,6 @@ impl<'b> Batch<'b> {
         self.already_stored.push(((request, plan), existing));
     }
 
-    /// Appends the messages to the commit log, and counts them in the statistics.
     pub(super) async fn store(
         &mut self,
         connection: &Connection,
@@ -121,7 +117,7 @@ impl<'b> Batch<'b> {
         }
     }
 
-    /// Each send of a stored batch, with its result. `durability` says whether answers wait for the flush and for slaves.
+    /// Each send of a stored batch, with its result.
     #[inline]
     pub(super) fn results(
         &self,
@@ -144,7 +140,6 @@ impl<'b> Batch<'b> {
         })
     }
 
-    /// Returns the buffers to the connection, for its next batch.
     pub(super) fn recycle(mut self) {
         self.buffers.plans = recycle_list(self.plans);
         self.buffers.outcomes = recycle_list(self.outcomes);

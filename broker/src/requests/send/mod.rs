@@ -1,12 +1,8 @@
-//! Handles the requests with which producers send a message or a batch.
+//! Handles the requests with which producers send a message or a batch. The main path is in `append`.
 //!
-//! - `append` is the main path: it validates, stores and answers the sends collected from one read of a socket.
-//! - `batch` writes those sends to the commit log together.
-//! - `respond` decides how each send is answered.
-//! - `acknowledge` builds the answers, and holds them back until the messages are flushed or replicated.
-//! - `quota` applies rate limits.
-//! - `parked` keeps sends that cannot be stored yet, for example while their topic's deduplication state is loaded.
-//! - `reply` passes a consumer's reply to the waiting producer, in request-reply messaging.
+//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored. A send
+//! that cannot be stored yet is *parked*: a task of its own stores and answers it. To keep their order, the
+//! connection's later sends to that topic are parked behind it, in `PendingQueues`.
 
 mod acknowledge;
 mod append;

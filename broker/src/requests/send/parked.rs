@@ -1,6 +1,5 @@
-//! Parks a send request that cannot be stored yet, for one of two reasons: its topic's deduplication window (the record
-//! of recent messages, used to detect repeats) is still being loaded, or an earlier request on its connection for that
-//! topic is unfinished. The send waits in a task of its own, so that it does not block the connection's other topics.
+//! Parks a send whose topic's deduplication window is still being loaded, or whose connection has an unfinished request
+//! for that topic. A parked send does not block the connection's other topics.
 
 use std::sync::Arc;
 
@@ -18,8 +17,6 @@ use crate::statistics::ReadTimer;
 use super::acknowledge::{PendingAcks, StoredSend, refusal_answer};
 use super::batch::Batch;
 
-/// Queues the send behind the connection's unfinished requests for its topic, and spawns the task that stores and
-/// answers it. `plan` is the validated send, and `answers` writes the connection's responses.
 #[cold]
 pub(super) fn park(
     broker: &Arc<Broker>,
@@ -31,7 +28,6 @@ pub(super) fn park(
     let id = request.id();
     // Attribute the answer to this request code in the latency metrics.
     answers.answers_to(request.code());
-    // Make an owned copy of the request, and charge it against the memory limit for waiting requests.
     let reserved = request
         .to_command()
         .ok_or_else(|| Refusal::error("the send cannot be kept waiting: try again"))
@@ -57,13 +53,11 @@ pub(super) fn park(
             let window = broker.sends.dedup.wait_for_window(message.header.topic);
             broker.stopping.run_until_cancelled(window).await;
         }
-        // Wait for the connection's earlier requests for this topic.
         ticket.wait().await;
         let config = broker.config.to_arc();
         let durability = broker.log.required_wait(&config, Instant::now());
         match store(&broker, &config, &connection, &request, message, durability).await {
             Ok(stored) => {
-                // Acknowledge the send once its condition holds, such as being flushed or replicated.
                 let ack_condition = stored.confirmation.wait;
                 let mut pending = PendingAcks::new(deferred, durability);
                 pending.push(stored);

@@ -105,7 +105,7 @@ impl<'c> QuotaCheck<'c> {
         Ok(())
     }
 
-    /// Charges the last admitted send to its quotas. `plan` is that send after validation.
+    /// Charges the last admitted send to its quotas.
     #[inline]
     pub(super) fn charge(&self, plan: &Plan<'_>) {
         if let Some(quotas) = &self.quotas {
@@ -113,7 +113,6 @@ impl<'c> QuotaCheck<'c> {
         }
     }
 
-    /// Sends the refusals after `REFUSAL_DELAY`.
     pub(super) fn finish(self) {
         if let Some(refusals) = self.refusals {
             spawn(async move {
@@ -147,7 +146,6 @@ pub(super) fn limit_reply(
     None
 }
 
-/// Counts a refusal, and returns its answer.
 fn refuse(id: RequestId, exceeded: &Exceeded) -> Command {
     exceeded.count_limited();
     if id.oneway {

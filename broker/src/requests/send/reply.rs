@@ -27,7 +27,6 @@ use super::quota::{REFUSAL_DELAY, limit_reply};
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
 
-/// Validates a reply, pushes it to the requester, stores it, and answers the replying client.
 pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Result<(), Refusal> {
     let broker = cx.broker.clone();
     let peer = cx.connection().peer();
@@ -48,7 +47,6 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             msg_region: region,
             trace_on,
         };
-        // Validate the reply like a send, and apply the quotas.
         let mut planner = broker.sends.planner(&config, peer);
         let checked = SendMessageRequest::decode_for(command.code, &command.ext)
             .map_err(Refusal::from)
@@ -76,7 +74,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             peer,
             now_ms: planner.now_ms,
         };
-        // Push the reply, and store it even if the push has failed.
+        // The reply is stored even if the push fails.
         let pushed = reply.push().await;
         let should_store = config.broker.store_reply_message_enable && !config.is_slave();
         let stored = should_store.then(|| reply.store()).flatten();
@@ -84,7 +82,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             Some(stored) => durability.wait(&broker.log, stored.end().get()).await,
             None => Ok(()),
         };
-        // Answer. A failed push takes precedence over a failed wait for durability.
+        // A failed push takes precedence over a failed wait for durability.
         let (code, remark) = match &pushed {
             Ok(()) => durable.as_ref().map_or_else(
                 |refusal| (refusal.code, Some(&*refusal.remark)),
@@ -115,7 +113,6 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
     Ok(())
 }
 
-/// A validated reply that is to be pushed to the requesting client.
 struct Reply<'r> {
     broker: &'r Arc<Broker>,
     header: SendMessageRequest<'r>,
@@ -125,7 +122,6 @@ struct Reply<'r> {
 }
 
 impl Reply<'_> {
-    /// Sends the reply to the requesting client.
     async fn push(&self) -> Result<(), String> {
         let text = self.header.properties.unwrap_or_default();
         let properties = Properties::new(text);

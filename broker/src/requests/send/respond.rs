@@ -1,9 +1,5 @@
-//! Decides how each send of a connection is answered. A send is either
-//!
-//! - answered at once;
-//! - answered after a wait, for durability (flush and replication) or for a topic that the send has created;
-//! - forwarded to the master, if this broker is not the master; or
-//! - *parked*: moved to a task of its own until it can be stored.
+//! Decides how each send of a connection is answered: at once, after a wait for durability or for a topic that it has
+//! created, by the master to which it is forwarded, or after being parked.
 
 use std::sync::Arc;
 
@@ -26,15 +22,11 @@ pub(super) struct SendResponder<'r, 'a> {
     pub(super) broker: &'r Arc<Broker>,
     pub(super) config: &'r BrokerConfig,
     pub(super) answers: &'r mut Answers<'a>,
-    /// Requests that the connection will forward to the master.
     pub(super) to_forward: &'r mut ForwardQueue,
-    /// For each topic, the connection's unfinished requests that a new send must not overtake.
     pub(super) pending_queues: &'r mut PendingQueues,
 }
 
 impl SendResponder<'_, '_> {
-    /// Responds to each send of a batch that has been appended. `durability` says whether answers wait for the flush
-    /// and for slaves.
     pub(super) fn respond(&mut self, batch: &Batch<'_>, durability: DurabilityWait) {
         let mut awaiting_durability: Option<PendingAcks> = None;
         let mut awaiting_topic: Option<PendingAcks> = None;
@@ -43,8 +35,7 @@ impl SendResponder<'_, '_> {
             self.answers.answers_to(request.code());
             let stored = match result {
                 Ok(stored) => stored,
-                // The broker is still reading the topic's recent messages from the log, and cannot check for duplicates
-                // yet.
+                // The topic's deduplication window is still being loaded.
                 Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
                     self.park(request, plan);
                     continue;
@@ -78,7 +69,6 @@ impl SendResponder<'_, '_> {
         }
     }
 
-    /// Refuses a send. If the reason is that this broker is not the master, the send is forwarded instead where that is possible.
     pub(super) fn refuse_or_forward(&mut self, request: &SendRequest, refusal: &Refusal) {
         if refusal.kind == Some(RefusalKind::NotMaster)
             && self.to_forward.should_forward(self.broker)

@@ -1,7 +1,7 @@
 //! Handles requests that change users and their access policies (RocketMQ's ACL 2.0).
 //!
-//! Only the master of a broker set (a master and its slaves) makes such a change. It writes to the catalog, the
-//! cluster-wide metadata on the name servers, if the cluster has one, and otherwise to its own user table.
+//! Only a master makes such a change. It writes to the catalog if the cluster has one, and otherwise to its own user
+//! table.
 //!
 //! Admin tools send the same request to each member of the set. A slave forwards it to the master, which therefore
 //! sees *repeats* of one request; these must be harmless.
@@ -39,7 +39,6 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the change may then take to reach this slave.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Handles the requests that create, update, delete or copy users and policies.
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
@@ -62,7 +61,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
     })
 }
 
-/// On the master: handles a change that a slave has forwarded (code 31051).
+/// On the master: handles a change that a slave has forwarded.
 pub(crate) fn change_for_slave(
     broker: &Arc<Broker>,
     envelope: &Command,
@@ -128,7 +127,6 @@ fn repeat_hash(request: &Command) -> Option<RequestHash> {
     Some(RequestHash(i64::from_be_bytes(*hash.first_chunk()?)))
 }
 
-/// A client's request to change users or policies, and the address that it came from.
 struct ClientChange<'a> {
     broker: &'a Arc<Broker>,
     request: &'a Command,
@@ -172,7 +170,6 @@ impl ClientChange<'_> {
             .change_users(hash, |users| self.authorize_and_apply(&edit, users, answer))
     }
 
-    /// Changes the users in the catalog.
     async fn apply_in_catalog(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let Broker {
             replication,

@@ -1,5 +1,5 @@
-//! Applies one admin request of ACL 2.0, RocketMQ 5's access control, to a table of users and policies. The caller
-//! persists and replicates the result. A `Super` user is an administrator.
+//! Applies one admin request of ACL 2.0 to a table of users and policies. The caller persists and replicates the
+//! result.
 
 use minimq_common::acl::AccessControl;
 use minimq_common::acl::internal::{UserError, Users};
@@ -11,7 +11,6 @@ use minimq_protocol::json::{self, FromValue, Limits};
 
 use crate::base::Refusal;
 
-/// A request that changes users or policies.
 pub(super) struct Edit<'a> {
     pub(super) control: &'a AccessControl,
     pub(super) request: &'a Command,

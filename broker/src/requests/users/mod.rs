@@ -1,5 +1,5 @@
-//! Admin requests for the users and policies of ACL 2.0: codes 3001 to 3010 (`AdminBrokerProcessor` of RocketMQ 5.5),
-//! and mini-MQ's 31050 to 31053. This file has the read-only requests.
+//! Admin requests for the users and policies of ACL 2.0 (`AdminBrokerProcessor` of RocketMQ 5.5). A `Super` user is an
+//! administrator.
 
 mod change;
 mod edit;
@@ -27,19 +27,16 @@ fn access_control(broker: &Broker) -> Result<&AccessControl, UserError> {
     broker.access.as_deref().ok_or_else(UserError::switched_off)
 }
 
-/// A successful answer with `body` as JSON, or with an empty body for `None`.
 fn json_answer(request: &Command, body: Option<impl ToJson>) -> Command {
     let body = body.map(|body| json::encode(&body, Flavour::Fastjson));
     success(request).with_body(body.unwrap_or_default())
 }
 
-/// Returns one user (code 3004).
 pub(super) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let user = access_control(broker)?.users()?.get(username(request)?)?;
     Ok(json_answer(request, user))
 }
 
-/// Lists users (code 3005). A Super user (an administrator) may ask for their passwords too.
 pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     let control = access_control(broker)?;
     let header: ListUsersRequest<'_> = request.header()?;
@@ -59,7 +56,6 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(json_answer(request, (!users.is_empty()).then_some(users)))
 }
 
-/// Returns the policies of one subject (code 3009).
 pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: AclRequest<'_> = request.header()?;
     let acl = access_control(broker)?
@@ -68,7 +64,6 @@ pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(json_answer(request, acl))
 }
 
-/// Lists policies, filtered by subject and resource (code 3010).
 pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ListAclsRequest<'_> = request.header()?;
     let acls = access_control(broker)?.users()?.acls(
@@ -78,7 +73,6 @@ pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(json_answer(request, (!acls.is_empty()).then_some(acls)))
 }
 
-/// Explains whether a given access would be allowed (code 31050).
 pub(super) fn check_access(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: CheckAccessRequest<'_> = request.header()?;
     let Some(control) = &broker.access else {
