@@ -2,8 +2,8 @@
 //! The same secret also verifies the date signature of gRPC clients, and makes the *proofs* with which brokers
 //! authenticate to each other.
 //!
-//! A request's signature covers the values of its *ext fields* (the named fields of its header) except `Signature`,
-//! sorted by name, and then its body. It does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.
+//! A request's signature covers the values of its ext fields except `Signature`, sorted by name, and then its body. It
+//! does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.
 
 use std::cmp::Ordering;
 
@@ -26,7 +26,7 @@ pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Bytes of a signature before Base64.
 const SIGNATURE_LEN: usize = 20;
 
-/// A request's (name, value) pairs, sorted by name. Ordinary requests have fewer than 24, so this does not allocate.
+/// Ordinary requests have fewer than 24 fields, so this does not allocate.
 type SortedFields<'a> = SmallVec<[(&'a str, &'a str); 24]>;
 
 /// The bytes that the signature covers.
@@ -112,7 +112,6 @@ impl SigningKey {
         if self.mac(&fields, None, body).verify_slice(decoded).is_ok() {
             return true;
         }
-        // Try again without `_UNIQUE_KEY_QUERY`, for clients that did not sign it.
         fields.iter().any(|(name, _)| *name == UNIQUE_KEY_QUERY)
             && self
                 .mac(&fields, Some(UNIQUE_KEY_QUERY), body)

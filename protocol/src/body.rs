@@ -3,9 +3,9 @@
 //! Each body is declared once with `body!`, which gives each field its JSON name, other accepted names, and its
 //! default. A missing JSON member gets the default, and so does null, except in an `Option`.
 //!
-//! A *flavour* is either standard JSON or the dialect of Java's fastjson. A body has the methods `from_json`,
-//! `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses the flavour that all of RocketMQ's
-//! clients can read for that body.
+//! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. A
+//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses
+//! the flavour that all of RocketMQ's clients can read for that body.
 
 mod acl;
 mod archive;
@@ -125,7 +125,6 @@ macro_rules! body {
     };
 }
 
-/// The inherent methods every body has.
 macro_rules! body_methods {
     ($name:ident, $flavour:ident $(, $size:ident)?) => {
         impl $name {
@@ -248,7 +247,6 @@ macro_rules! wire_enum {
 
 pub(crate) use {body, body_methods, default_value, limits, wire_enum};
 
-/// True if the names are in ascending order.
 pub(crate) const fn in_order(names: &[&str]) -> bool {
     let mut index = 1;
     while index < names.len() {

@@ -1,5 +1,4 @@
-//! [`ByteStr`]: text in a [`Bytes`], so that a string such as an answer's remark (its error text) can be a slice of the
-//! received frame.
+//! [`ByteStr`]: text in a [`Bytes`], so that a string such as a remark can be a slice of the received frame.
 
 use std::fmt;
 use std::ops::Deref;

@@ -2,15 +2,8 @@
 
 use crate::internal::request_traits::Trait::{self, *};
 
-/// Declares a module of codes from rows of `NAME = number, "doc";`. A request row also lists the request's traits in
-/// brackets:
-///
-/// - `Changes`: modifies state. `RemovesMessages`: deletes messages. `Traffic`: produces or consumes.
-/// - `Admin`: needs an admin account. `Audited`: is written to the audit log. `ServersOnly`: only servers send it.
-/// - `ForSdks`: a proxy sends it for gRPC clients. `Forwarded`: a slave passes it to its master.
-/// - `ServedEarly`: served before the broker has the current cluster-wide settings. `ServedEarlyToSet`: the same, but
-///   only for the broker's own master or slaves.
-/// - `To…`: where a gateway relays it, if not to the master. `LongPoll`: the server may hold it.
+/// Declares a module of codes from rows of `NAME = number, "doc";`. A request row also lists the request's `Trait`s
+/// in brackets.
 macro_rules! codes {
     ($(#[$attribute:meta])* request { $($name:ident = $code:literal, [$($trait:ident),*], $doc:literal;)* }) => {
         codes! { $(#[$attribute])* request { $($name = $code, $doc;)* } }
@@ -44,12 +37,8 @@ codes! {
     /// unused. It then says what the request does or returns; "it" is the receiver, and a bare number is another
     /// request code.
     ///
-    /// - "Our own" marks a request that only mini-MQ has. "5.x" and "stock" refer to Apache RocketMQ.
-    /// - A "set" is a broker set: a master and its slaves.
-    /// - To "receive" is to consume with POP, where each message is acknowledged, as opposed to pulling by offset.
-    /// - The "catalog" holds the cluster-wide settings at the name servers.
-    /// - The "archive" is a broker's long-term message storage.
-    /// - A "gateway" relays client connections from one public port to the servers behind it.
+    /// "Our own" marks a request that only mini-MQ has. To "receive" is to consume in receive (POP) mode, as opposed to
+    /// pulling by offset.
     request {
         SEND_MESSAGE = 10, [Traffic], "B: one message or a batch, long header names.";
         PULL_MESSAGE = 11, [Traffic, LongPoll], "B, F: messages of a queue.";

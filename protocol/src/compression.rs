@@ -1,5 +1,5 @@
 //! Compression of message bodies (`UtilAll` of RocketMQ 4.9.8). The producer compresses, the consumer decompresses, and
-//! the broker does neither. The message's flag word (`sysFlag`) records the algorithm.
+//! the broker does neither. The message's flag word records the algorithm.
 
 #![cfg_attr(
     not(any(feature = "lz4", feature = "zlib", feature = "zstd")),

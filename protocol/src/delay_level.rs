@@ -70,7 +70,6 @@ impl DelayLevels {
 }
 
 impl Default for DelayLevels {
-    /// The levels of [`DEFAULT`].
     fn default() -> Self {
         let (s, m, h) = (1000, 60_000, 3_600_000);
         let minutes = (1..=10).map(|minutes| minutes * m);

@@ -1,5 +1,4 @@
-//! [`ExtFields`]: the named text fields (`extFields`) in the header of a RocketMQ request or response. A header is
-//! encoded as JSON or in a binary format; "head" below means its received bytes.
+//! [`ExtFields`]: how the ext fields of a command are stored.
 //!
 //! Reading a frame copies nothing: a field consists of two ranges of the header bytes. Only text that is not in the
 //! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in an arena. Each thread
@@ -49,7 +48,6 @@ pub(crate) struct Span {
 /// Set in `Span::start` if the span refers to the arena.
 const IN_ARENA: u32 = 1 << 31;
 
-/// The two buffers that a `Span` can refer to.
 #[derive(Clone, Copy)]
 struct SpanBuffers<'a> {
     head: &'a [u8],
@@ -67,7 +65,6 @@ impl<'a> SpanBuffers<'a> {
     }
 }
 
-/// A key or value.
 #[derive(Clone, Copy)]
 pub(crate) enum Text<'a> {
     /// UTF-8, checked when the header was read.
@@ -147,7 +144,7 @@ impl ExtFields {
         self.present = present;
     }
 
-    /// Adds a field. Returns false if there are too many.
+    /// Returns false if there are too many fields.
     #[must_use]
     #[inline]
     pub(crate) fn push_spans(&mut self, key: Span, value: Span) -> bool {
@@ -266,7 +263,6 @@ impl ExtFields {
     }
 }
 
-/// Lets a typed header write its fields into `ExtFields`.
 impl FieldSink for ExtFields {
     fn put(&mut self, key: &str, value: &str) {
         self.push(key, value);
@@ -319,7 +315,6 @@ const MAX_POOLED_BUFFERS: usize = 512;
 const MAX_POOLED_BUFFER_LEN: usize = 32 * 1024;
 const MAX_POOLED_BYTES: usize = 256 * 1024;
 
-/// The reusable arena buffers of a thread.
 struct BufferPool {
     buffers: Vec<String>,
     bytes: usize,

@@ -35,7 +35,7 @@ impl JavaHash {
         self.0
     }
 
-    /// The hash as stored in the index file, which finds messages by key: the absolute value, or 0 for `i32::MIN`.
+    /// The hash as stored in the index file: the absolute value, or 0 for `i32::MIN`.
     #[must_use]
     pub fn index_hash(self) -> i32 {
         self.0.checked_abs().unwrap_or(0)

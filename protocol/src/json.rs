@@ -1,14 +1,5 @@
 //! JSON as RocketMQ reads and writes it with the Java library fastjson (`RemotingSerializable` of RocketMQ 4.9.8): a
 //! tolerant reader, and a writer with two flavours, standard JSON and fastjson's dialect.
-//!
-//! * `error`: syntax and conversion errors.
-//! * `value`: the parsed tree, whose object members are looked up by fastjson's rules.
-//! * `reader`: parses text into the tree.
-//! * `reference`: resolves fastjson's references, `{"$ref":"$.path"}`, to the values that they point to.
-//! * `writer`: writes either flavour, compact or indented.
-//! * `convert`: converts Rust values from and to JSON.
-//!
-//! [`crate::body`] declares the JSON bodies of requests and responses. [`crate::command`] parses JSON frame headers.
 
 mod convert;
 mod error;

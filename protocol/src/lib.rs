@@ -1,8 +1,24 @@
 //! The RocketMQ 4.x remoting protocol as pure functions: frames, headers, bodies, messages, properties and ids. Uses
 //! no sockets and no async runtime.
 //!
-//! To read the code, begin with `frame`, which finds frames in bytes. Continue with `command` (the two encodings
-//! of headers), `ext_fields` (how header fields are stored) and `header` (typed headers).
+//! To read the code, begin with `frame`, which finds frames in bytes. Continue with `command` (the two encodings of
+//! headers), `ext_fields` (how header fields are stored) and `header` (typed headers).
+//!
+//! A number in parentheses after a request's name is its code. "4.x" and "5.x" are releases of Apache RocketMQ. Several
+//! modules use these terms:
+//! - The *ext fields* are the key-value pairs in the header of a request or an answer. The *remark* is the header's
+//!   free text, usually an error message.
+//! - A *record* is a message as it is stored in the commit log. Its *flag word* is RocketMQ's `sysFlag`.
+//! - A message has two ids. Its producer assigns the *unique key*. Its broker assigns the *offset id*, which encodes
+//!   the broker's address and the record's log offset.
+//! - A *half message* belongs to a transaction that is not committed yet. A *timed message* waits for the time that its
+//!   producer has requested, and can be *recalled* (cancelled) until then.
+//! - An operator *deploys* a filter, a WebAssembly module, under a name and version. An *attachment* applies such a
+//!   filter, or an expression, to the messages that one group gets from one topic.
+//! - The *archive* is the bucket or folder to which a broker copies the messages that must outlive its commit log.
+//! - An *epoch* is the numbered term of one master. A *standby* is the copy of a broker set at a second site.
+//! - A broker's *runtime table* is its key-value answer to `GET_BROKER_RUNTIME_INFO`.
+//! - In RocketMQ's *unit mode*, a deployment is partitioned into named *units*.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

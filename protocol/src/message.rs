@@ -1,11 +1,11 @@
 //! The record of a stored message, which is the same on the wire and on disk (`MessageDecoder` of RocketMQ 4.9.8).
 //!
 //! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). `check` distinguishes valid
-//! records, corrupt records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
+//! records, damaged records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
 //! form: [`crate::batch`].
 //!
-//! A record has up to two checksums: RocketMQ's CRC of the body, and the *record checksum* that a mini-MQ broker
-//! appends to the properties. The `*_AT` constants are the byte positions of fields.
+//! A record has up to two checksums: RocketMQ's CRC of the body, and the *seal*, a checksum of the whole record that a
+//! mini-MQ broker appends to the properties. The `*_AT` constants are the byte positions of fields.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -170,7 +170,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i32(self.bytes(), reconsume_times_at(self.sys_flag()))
     }
 
-    /// For a commit or rollback record: the commit-log offset of the transaction's prepared (half) message.
+    /// For a commit or rollback record: the commit-log offset of the transaction's half message.
     #[must_use]
     pub fn prepared_transaction_offset(&self) -> i64 {
         read_i64(
@@ -266,8 +266,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         }
     }
 
-    /// Reads the IP address and the 4-byte port at `at`. `v6_flag` is the bit of `sys_flag` that marks this address as
-    /// IPv6.
+    /// `v6_flag` is the bit of `sys_flag` that marks this address as IPv6. The port takes 4 bytes.
     fn read_address(&self, at: usize, v6_flag: i32) -> SocketAddr {
         let (bytes, is_v6) = (self.bytes(), self.sys_flag() & v6_flag != 0);
         let ip = if is_v6 {

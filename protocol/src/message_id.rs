@@ -1,5 +1,5 @@
-//! The *offset id*, which a broker assigns to a stored message (`MessageClientIDSetter` of RocketMQ 4.9.8). A message
-//! also has a second id, the *unique key*, which its producer assigns: see [`crate::unique_key`].
+//! The offset id of a stored message (`MessageClientIDSetter` of RocketMQ 4.9.8). For its unique key, see
+//! [`crate::unique_key`].
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

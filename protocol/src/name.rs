@@ -28,7 +28,7 @@ pub const AUTO_CREATE_TOPIC: &str = "TBW102";
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 /// Topic of the benchmark tools.
 pub const BENCHMARK_TOPIC: &str = "BenchmarkTest";
-/// Topic of half messages: transactional messages that are not committed yet.
+/// Topic in which half messages wait.
 pub const TRANS_HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// Topic that marks half messages as finished.
 pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
@@ -40,7 +40,7 @@ pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 pub const SELF_TEST_TOPIC: &str = "SELF_TEST_TOPIC";
 /// Topic of events about moved offsets.
 pub const OFFSET_MOVED_TOPIC: &str = "OFFSET_MOVED_EVENT";
-/// Topic in which a mini-MQ broker records the changes of its tables. Clients can neither send to it nor read it.
+/// Topic of a mini-MQ broker's journal. Clients can neither send to it nor read it.
 pub const JOURNAL_TOPIC: &str = "rmq_sys_MINIMQ_JOURNAL";
 /// Topic in which timed messages wait at a mini-MQ broker.
 pub const TIMER_TOPIC: &str = "rmq_sys_MINIMQ_TIMER";
@@ -212,7 +212,7 @@ pub fn is_system_topic(topic: &str) -> bool {
     SYSTEM_TOPICS.contains(&topic) || topic.starts_with(SYSTEM_TOPIC_PREFIX)
 }
 
-/// The error text (remark) of the `SYSTEM_ERROR` answer to a request that would change a reserved topic.
+/// The remark of the `SYSTEM_ERROR` answer to a request that would change a reserved topic.
 #[must_use]
 pub fn system_topic_remark(topic: &str) -> String {
     format!("The topic[{topic}] is conflict with system topic.")
@@ -234,7 +234,7 @@ pub fn is_send_forbidden(topic: &str) -> bool {
     )
 }
 
-/// The error text (remark) of the `NO_PERMISSION` answer to a send to a forbidden topic.
+/// The remark of the `NO_PERMISSION` answer to a send to a forbidden topic.
 #[must_use]
 pub fn send_forbidden_remark(topic: &str) -> String {
     format!("Sending message to topic[{topic}] is forbidden.")

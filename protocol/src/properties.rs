@@ -1,9 +1,6 @@
 //! The properties of a message (`MessageDecoder` of RocketMQ 4.9.8), and the reserved names.
 //!
 //! They are a text, `name 0x01 value 0x02 name 0x01 value …`, which is read in place without building a map.
-//!
-//! A *half message* is a transactional message that is not committed yet. A *record* is a message as stored in the
-//! commit log.
 
 use std::borrow::Cow;
 
@@ -58,7 +55,7 @@ pub mod name {
     pub const MSG_REGION: &str = "MSG_REGION";
     /// Whether messages are traced; also an ext field of send answers.
     pub const TRACE_ON: &str = "TRACE_ON";
-    /// The producer's unique key, see [`crate::message_id`].
+    /// The producer's unique key, see [`crate::unique_key`].
     pub const UNIQ_KEY: &str = "UNIQ_KEY";
     /// When consumption began, in ms; added by the consumer.
     pub const CONSUME_START_TIME: &str = "CONSUME_START_TIME";
@@ -263,7 +260,7 @@ impl std::fmt::Debug for Properties<'_> {
 /// Result of [`Properties::soundness`].
 ///
 /// A torn write can leave a record whose lengths are consistent, but whose properties contain zero bytes. A producer
-/// may also put a zero byte into a value, so the caller must decide whether the record is corrupt.
+/// may also put a zero byte into a value, so the caller must decide whether the record is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Soundness {
     /// UTF-8 without zero bytes.
@@ -316,7 +313,6 @@ impl<'a> Iterator for Pairs<'a> {
     }
 }
 
-/// The bytes before and after position `at`.
 fn split_around(bytes: &[u8], at: usize) -> (&[u8], &[u8]) {
     (
         bytes.get(..at).unwrap_or_default(),

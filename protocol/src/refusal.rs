@@ -1,5 +1,5 @@
 //! Machine-readable reasons why a broker refused a request. The reason is sent in the answer's header field `refusal`,
-//! in addition to the result code and the error text (remark). RocketMQ and mini-MQ 0.1.1 do not send it.
+//! in addition to the result code and the remark. RocketMQ and mini-MQ 0.1.1 do not send it.
 
 use crate::Command;
 
@@ -16,7 +16,7 @@ pub const FORWARDED: &str = "forwarded";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RefusalKind {
-    /// Another broker of this master-slave set is master, or is about to be. Refresh the route and try again.
+    /// Another broker of this set is master, or is about to be. Refresh the route and try again.
     NotMaster,
     /// The broker is stopping. Ask the name servers and try again.
     Stopping,

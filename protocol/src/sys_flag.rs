@@ -1,5 +1,4 @@
-//! The bit flags of messages, pulls, topics and subscriptions (`MessageSysFlag` of RocketMQ 4.9.8). A *unit* is a
-//! deployment cell in RocketMQ's "unit mode".
+//! The bit flags of messages, pulls, topics and subscriptions (`MessageSysFlag` of RocketMQ 4.9.8).
 
 /// `sysFlag` of a message.
 pub mod message {
@@ -11,7 +10,7 @@ pub mod message {
     pub const TRANSACTION_MASK: i32 = 0xC;
     /// Not part of a transaction.
     pub const TRANSACTION_NONE: i32 = 0x0;
-    /// A transactional message that is not yet committed (a "half message").
+    /// A half message.
     pub const TRANSACTION_PREPARED: i32 = 0x4;
     /// A committed message.
     pub const TRANSACTION_COMMIT: i32 = 0x8;

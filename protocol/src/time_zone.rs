@@ -6,7 +6,6 @@ use std::sync::OnceLock;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// The file that defines the machine's time zone.
 const LOCALTIME: &str = "/etc/localtime";
 
 /// The zone of `TZ`, or of `/etc/localtime`, or UTC. Determined once, as in a Java program.

@@ -1,8 +1,5 @@
-//! Timed (scheduled) messages as in RocketMQ 5.x: the properties that request a delivery time, and the handle with
-//! which a producer recalls (cancels) such a message.
-//!
-//! A `Wish` is the timer property with which a producer requests a delay or an absolute time. `MARKS` are the timer
-//! properties that the broker adds for its own bookkeeping.
+//! Timed messages as in RocketMQ 5.x: the properties that request a delivery time, and the handle with which a producer
+//! recalls such a message.
 
 use std::fmt;
 use std::str::FromStr;

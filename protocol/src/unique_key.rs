@@ -1,4 +1,4 @@
-//! The id that the producer assigns to a message: property `UNIQ_KEY` (`MessageClientIDSetter` of RocketMQ 4.9.8).
+//! The unique key of a message: property `UNIQ_KEY` (`MessageClientIDSetter` of RocketMQ 4.9.8).
 //!
 //! A key is the hex encoding of the producer's IP address, its process id, a salt, the milliseconds since the start of
 //! the month, and a counter. Servers treat the key as opaque. Tools read the time from it, to know where to search for

@@ -1,6 +1,5 @@
 //! The version numbers that RocketMQ peers send in each command. A version is an ordinal of the Java enum `MQVersion`,
-//! which has 613 names in RocketMQ 4.9.8. This file lists the versions on which behaviour depends, and converts an
-//! ordinal to its name.
+//! which has 613 names in RocketMQ 4.9.8. The constants are the versions on which behaviour depends.
 
 use std::borrow::Cow;
 
@@ -33,7 +32,6 @@ pub const V5_0_0: i32 = 413;
 /// Ordinal of `HIGHER_VERSION`, the last of the list.
 pub const HIGHER_VERSION: i32 = 612;
 
-/// The irregular names at the beginning of the list.
 const IRREGULAR_NAMES: [&str; 16] = [
     "V3_0_0_SNAPSHOT",
     "V3_0_0_ALPHA1",

@@ -110,7 +110,6 @@ fn route() -> impl Strategy<Value = TopicRouteData> {
         )
 }
 
-/// Written in any form, the body reads back.
 macro_rules! reads_back {
     ($body:expr, $type:ident) => {
         for flavour in [Flavour::Standard, Flavour::Fastjson] {

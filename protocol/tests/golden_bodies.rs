@@ -204,7 +204,6 @@ fn every_recorded_body_decodes_into_its_type_and_encodes_to_the_same_value() {
     assert_eq!(typed, 108);
 }
 
-/// The body of a frame: after the length word, the header word and the header it announces.
 fn body_of_frame(frame: &[u8]) -> &[u8] {
     let header_word = u32::from_be_bytes(frame[4..8].try_into().unwrap());
     &frame[8 + (header_word & 0x00ff_ffff) as usize..]

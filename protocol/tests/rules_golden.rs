@@ -15,7 +15,6 @@ use minimq_protocol::{hex, name, perm, sys_flag};
 
 use crate::support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
 
-/// The longest body these tests inflate to.
 const LIMIT: usize = 4 * 1024 * 1024;
 
 #[test]
@@ -430,7 +429,6 @@ fn the_inflation_limit_holds_for_bombs_and_cut_bodies_are_errors() {
     }
 }
 
-/// Ext fields as pairs.
 fn fields(map: &serde_json::Value) -> Vec<(&str, &str)> {
     map.as_object()
         .unwrap()

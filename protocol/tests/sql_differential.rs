@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use minimq_protocol::internal::sql::{MAX_DEPTH, Selector, SelectorError};
 use proptest::prelude::*;
 
-/// A value in the obvious evaluator.
 #[derive(Debug, Clone, PartialEq)]
 enum V {
     Null,

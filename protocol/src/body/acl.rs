@@ -1,8 +1,5 @@
 //! JSON bodies with the accounts of RocketMQ 4.x's access control, and the versions of its ACL files (`AclConfig` of
 //! RocketMQ 4.9.8).
-//!
-//! In `body!`, the string after each field is its JSON name, and `: Fastjson` selects the JSON dialect of Java's
-//! fastjson library.
 
 use super::{DataVersion, body};
 use crate::json;

@@ -1,5 +1,4 @@
-//! JSON answers to admin requests about a broker's archive: the bucket or folder to which it copies messages that must
-//! outlive its local commit log.
+//! JSON answers to admin requests about a broker's archive.
 //!
 //! A *segment* is an archive object that holds messages of one topic. An *orphan* is an object that the broker does not
 //! use and that may be removed. Only one broker, the *owner*, may write to an archive; another broker *adopts* the
@@ -32,9 +31,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TopicRetention: Standard {
-        /// The earliest store time for which the archive serves messages.
+        /// The earliest store time for which the archive serves messages, ms since 1970.
         archive_first_ms: Option<i64> = "archiveFirstMillis";
-        /// The store time of the newest message in the archive.
+        /// The store time of the newest message in the archive, ms since 1970.
         archive_last_ms: Option<i64> = "archiveLastMillis";
         /// Whether the topic's messages are copied to the archive.
         is_archived: bool = "archived";
@@ -44,7 +43,7 @@ body! {
         expired_segments: i64 = "expiredSegments";
         /// The topic's retention time, in hours.
         hours: i64 = "hours";
-        /// The store time of the oldest message on the local disk.
+        /// The store time of the oldest message on the local disk, ms since 1970.
         local_first_ms: Option<i64> = "localFirstMillis";
         /// Messages that were deleted from the commit log before they were archived.
         lost_messages: i64 = "lostMessages";
@@ -56,7 +55,7 @@ body! {
         topic: String = "topic";
         /// Messages that are not in the archive yet.
         waiting_messages: i64 = "waitingMessages";
-        /// The store time of the oldest message that is not in the archive yet.
+        /// The store time of the oldest message that is not in the archive yet, ms since 1970.
         waiting_since_ms: Option<i64> = "waitingSinceMillis";
     }
 }
@@ -68,7 +67,7 @@ body! {
     pub struct ArchiveCheck: Standard, large {
         /// The size of the checked segments.
         bytes: i64 = "bytes";
-        /// The segments that are missing or corrupt.
+        /// The segments that are missing or damaged.
         faults: Vec<ArchiveFault> = "faults";
         /// The messages in the checked segments.
         messages: i64 = "messages";
@@ -80,7 +79,7 @@ body! {
 }
 
 body! {
-    /// An object with a problem: a missing or corrupt segment (in `ArchiveCheck`), or an unused object that must not be
+    /// An object with a problem: a missing or damaged segment (in `ArchiveCheck`), or an unused object that must not be
     /// removed (in `ArchiveOrphans`).
     #[derive(Eq)]
     #[non_exhaustive]

@@ -1,7 +1,4 @@
 //! JSON answers that list the producers and consumers connected to a broker.
-//!
-//! In `body!`, each field is followed by its JSON name, and `Fastjson` selects the JSON dialect of RocketMQ. Numbers in
-//! parentheses are request codes.
 
 use super::{
     ConsumeFromWhere, ConsumeType, Extended, MessageModel, SubscriptionData, body, body_methods,
@@ -59,11 +56,11 @@ body! {
     pub struct Connection: Fastjson {
         /// `ip:port`.
         client_addr: String = "clientAddr";
-        /// Client id.
+        /// The id that the client has chosen.
         client_id: String = "clientId";
         /// Name of the client's language, such as `JAVA`.
         language: Option<String> = "language";
-        /// Version number of the client.
+        /// The client's RocketMQ version, as an ordinal of Java's `MQVersion`.
         version: i32 = "version";
     }
 }
@@ -78,7 +75,7 @@ body! {
         consume_from_where: Option<ConsumeFromWhere> = "consumeFromWhere";
         /// Pull or push.
         consume_type: Option<ConsumeType> = "consumeType";
-        /// Clustering (the members share the messages) or broadcasting.
+        /// Clustering or broadcasting.
         message_model: Option<MessageModel> = "messageModel";
         /// Topic → subscription.
         subscription_table: BTreeMap<String, SubscriptionData> = "subscriptionTable";
@@ -98,15 +95,15 @@ body! {
     /// One producer in the answer to `GET_ALL_PRODUCER_INFO` (328).
     #[derive(Eq)]
     pub struct ProducerInfo: Fastjson {
-        /// Client id.
+        /// The id that the client has chosen.
         client_id: String = "clientId";
         /// Name of the client's language.
         language: Option<String> = "language";
-        /// Time of its last heartbeat, ms.
+        /// Time of its last heartbeat, ms since 1970.
         last_update_timestamp: i64 = "lastUpdateTimestamp";
         /// `/ip:port`, with the slash.
         remote_ip: String = "remoteIP";
-        /// Version number of the client.
+        /// The client's RocketMQ version, as an ordinal of Java's `MQVersion`.
         version: i32 = "version";
     }
 }

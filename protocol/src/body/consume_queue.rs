@@ -1,8 +1,5 @@
-//! JSON bodies for inspecting the entries of a consume queue (a queue's index into the commit log), and for validating
-//! a subscription. An entry may have an *extended entry* in a separate file, with data for filtering.
-//!
-//! In `body!`, `= "name"` is a field's JSON name, and `: Fastjson` means that the body is written in the dialect of the
-//! Java library fastjson. Numbers in parentheses are request codes.
+//! JSON bodies for inspecting the entries of a consume queue, and for validating a subscription. An entry may have an
+//! *extended entry* in a separate file, with data for filtering.
 
 use super::{SubscriptionData, body};
 

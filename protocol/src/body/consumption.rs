@@ -1,8 +1,5 @@
 //! JSON answers with the progress of consumer groups, the offset ranges of queues, and broker statistics. The types
-//! have RocketMQ's names, and numbers in parentheses are request codes.
-//!
-//! `body!` declares a struct with the JSON name of each field. It is written as `Standard` JSON or as `Fastjson`, the
-//! dialect of RocketMQ's Java library, in which a map key can be an object. `large` raises the size limit for reading.
+//! have RocketMQ's names.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;

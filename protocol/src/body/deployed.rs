@@ -1,7 +1,4 @@
-//! JSON bodies for managing server-side message filters.
-//!
-//! An operator *deploys* a WebAssembly module to the brokers under a name and version. An *attachment* applies such a
-//! module, or an expression, to the messages that one consumer group gets from one topic.
+//! JSON bodies for managing deployed filters and their attachments.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +10,6 @@ use crate::internal::sql::MismatchReport;
 /// No module can be deployed under this name. An older broker that does not know expressions therefore sees a missing
 /// module, and holds back the group's messages instead of delivering them unfiltered.
 const EXPRESSION_NAME: &str = "(expression)";
-/// The parameter that holds the expression text in such an attachment.
 const EXPRESSION_PARAMETER: &str = "where";
 
 body! {
@@ -121,8 +117,7 @@ body! {
     pub struct AttachedFilter: Standard {
         /// The attachment.
         attachment: FilterAttachment = "attachment";
-        /// Whether one of the broker's filter servers (the processes that run the modules) has yet to compile the
-        /// module.
+        /// Whether one of the broker's filter servers has yet to compile the module.
         compiling: bool = "compiling";
         /// Messages that the filter dropped.
         dropped: i64 = "dropped";

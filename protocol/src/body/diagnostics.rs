@@ -1,14 +1,10 @@
-//! JSON answers to mini-MQ's diagnostic requests (codes 31000 to 31004): corrupt log ranges, inconsistent
-//! subscriptions, waiting long polls, queue locks and timed messages.
-//!
-//! `body!` declares a struct with the JSON name of each field. `Standard` selects standard JSON instead of Java's
-//! dialect, and `large` raises the size limit for parsing.
+//! JSON answers to mini-MQ's diagnostic requests (codes 31000 to 31004).
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// A corrupt range of the commit log, which is never returned to consumers.
+    /// A damaged range of the commit log, which is never returned to consumers.
     #[derive(Eq)]
     pub struct DamagedRecordBody: Standard {
         /// The log offset at which the range starts.
@@ -28,7 +24,7 @@ body! {
     /// Answer to GET_DAMAGED_RECORDS (31000).
     #[derive(Eq)]
     pub struct DamagedRecordList: Standard, large {
-        /// The corrupt ranges, sorted by log offset.
+        /// The damaged ranges, sorted by log offset.
         records: Vec<DamagedRecordBody> = "records";
     }
 }
@@ -91,11 +87,11 @@ body! {
         id: String = "id";
         /// Its keys, separated by spaces.
         keys: String = "keys";
-        /// The id that encodes the broker's address and the record's commit log offset.
+        /// The offset id of the waiting record.
         offset_id: String = "offsetId";
         /// The queue to which it goes.
         queue_id: i32 = "queueId";
-        /// The handle for recalling (cancelling) the message. `None` if the message has no id.
+        /// The handle for recalling the message. `None` if the message has no id.
         recall_handle: Option<String> = "recallHandle";
         /// Its tag.
         tags: String = "tags";
@@ -127,7 +123,7 @@ body! {
         group: String = "group";
         /// The queue.
         queue: MessageQueue = "queue";
-        /// When it was last taken or refreshed, ms.
+        /// When it was last taken or refreshed, ms since 1970.
         refreshed_timestamp: i64 = "refreshedTimestamp";
     }
 }

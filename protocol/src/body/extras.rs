@@ -1,6 +1,5 @@
 //! JSON bodies for the settings that RocketMQ 5.x adds to topics and consumer groups, and for the tables and requests
-//! that carry them. The macro `body!` declares each field as `name: Type = "jsonName"`; `Fastjson` selects the JSON
-//! dialect, and `large` the higher parser limits.
+//! that carry them.
 //!
 //! Applications build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so adding fields to those
 //! types would break them. `Extended` pairs them with the extra settings instead. Every extra field is optional, and is

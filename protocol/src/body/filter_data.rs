@@ -1,8 +1,5 @@
 //! The JSON format of the broker's file `consumerFilter.json`, which holds the message filters that consumer groups
 //! register through their heartbeats (`ConsumerFilterManager` of RocketMQ 4.9.8).
-//!
-//! In `body!`, each field is followed by its JSON name. `Fastjson` selects the JSON dialect of that Java library, and
-//! `large` raises the size limit.
 
 use super::body;
 use std::collections::BTreeMap;

@@ -1,8 +1,4 @@
-//! Statistics of a filter server, the process that runs consumers' WebAssembly message filters for a broker. They are
-//! the answer to `GET_FILTER_STATS`, a request that only mini-MQ has.
-//!
-//! `body!` declares a struct with the JSON name of each field. `Standard` means that it is written as standard JSON,
-//! not in the dialect of Java's Fastjson.
+//! Statistics of a filter server: the answer to `GET_FILTER_STATS`, a request that only mini-MQ has.
 
 use super::body;
 

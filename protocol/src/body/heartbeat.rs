@@ -1,5 +1,5 @@
 //! The JSON body of a client's `HEART_BEAT` request (code 34; `HeartbeatData` of RocketMQ 4.9.8), and the subscription
-//! types that other bodies use too. `Fastjson` selects the JSON dialect of the Java library that RocketMQ uses.
+//! types that other bodies use too.
 
 use super::{body, wire_enum};
 
@@ -90,7 +90,7 @@ body! {
         message_model: Option<MessageModel> = "messageModel";
         /// One subscription per topic.
         subscription_data_set: Vec<SubscriptionData> = "subscriptionDataSet";
-        /// Whether the consumer runs in RocketMQ's unit mode, in which a deployment is partitioned into named units.
+        /// Whether the consumer runs in unit mode.
         unit_mode: bool = "unitMode";
     }
 }

@@ -1,7 +1,4 @@
-//! JSON bodies that consist of a table of strings or a list of names. Numbers in parentheses are request codes.
-//!
-//! In `body!`, the string after each field is its JSON name, `: Fastjson` selects the JSON dialect of Java's fastjson
-//! library, and `large` raises the size limit.
+//! JSON bodies that consist of a table of strings or a list of names.
 
 use super::body;
 use std::collections::BTreeMap;

@@ -1,8 +1,5 @@
 //! JSON tables of consumer offsets and delay-level offsets, as sent to slaves and stored in files
 //! (`OffsetSerializeWrapper` of RocketMQ 4.9.8), and the event that reports a corrected offset.
-//!
-//! In `body!`, the string after each field is its JSON name. `: Standard` writes valid JSON, and `: Fastjson` the
-//! dialect of Java's fastjson library, in which numbers and objects can be keys. `large` raises the size limit.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;

@@ -1,7 +1,4 @@
 //! The status reports that gRPC proxies send to name servers, and the list of proxies that admin tools read from there.
-//!
-//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
-//! Fastjson dialect, and `large` raises the body's size limit.
 
 use super::body;
 use crate::internal::health::Problem;

@@ -1,6 +1,5 @@
 //! `MessageQueue`, which identifies a queue, and the bodies of the requests that lock queues (`LockBatchRequestBody` of
-//! RocketMQ 4.9.8). `body!` generates the JSON codec: `Fastjson` names the dialect, and the string after each field is
-//! its JSON key.
+//! RocketMQ 4.9.8).
 
 use super::{BodyError, body};
 use crate::json::{MapKey, Value, WriteKey, Writer, object_key, write_object_key};

@@ -1,7 +1,4 @@
 //! The rate quotas of a broker and their usage: the JSON answer to the request GET_QUOTAS, which only mini-MQ has.
-//!
-//! `body!` declares a struct with the JSON name of each field. `Standard` selects standard JSON instead of the dialect
-//! of RocketMQ's Java library, and `large` raises the size limit for parsing.
 
 use super::body;
 

@@ -1,5 +1,4 @@
-//! JSON bodies for receive mode (POP in RocketMQ 5.x), in which the broker hands out individual messages and the
-//! consumer acknowledges each by its receipt handle. Numbers in parentheses are request codes.
+//! JSON bodies for receive mode (POP in RocketMQ 5.x).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,16 +13,15 @@ body! {
         bits: String = "b";
         /// Consumer group.
         group: String = "c";
-        /// The invisibility timeout, copied from the receipt handles.
+        /// The invisibility timeout in ms, copied from the receipt handles.
         invisible_time: i64 = "it";
-        /// The delivery time, copied from the receipt handles.
+        /// The delivery time in ms since 1970, copied from the receipt handles.
         pop_time: i64 = "pt";
         /// Queue.
         queue_id: i32 = "q";
         /// `"0"` unless the messages came from a retry topic. Copied from the receipt handles.
         retry: String = "r", default "0".to_owned();
-        /// RocketMQ's id of the internal queue that tracks the delivery for redelivery ("revive"). Copied from the
-        /// receipt handles.
+        /// The id of RocketMQ's "revive" queue, copied from the receipt handles.
         revive_qid: i32 = "rq";
         /// The queue offset that bit 0 of `bits` stands for.
         start_offset: i64 = "so";

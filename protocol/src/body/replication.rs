@@ -1,6 +1,5 @@
 //! Replication state: the answers to GET_BROKER_HA_STATUS (`HARuntimeInfo` of RocketMQ 5.x) and to
-//! CONTROLLER_GET_SYNC_STATE_DATA (`BrokerReplicasInfo`). `body!` generates the JSON codec; the string after each field
-//! is its JSON key.
+//! CONTROLLER_GET_SYNC_STATE_DATA (`BrokerReplicasInfo`).
 
 use std::collections::BTreeMap;
 
@@ -64,7 +63,7 @@ body! {
 }
 
 body! {
-    /// One member of a broker set (a master and its slaves).
+    /// One member of a broker set.
     #[derive(Eq)]
     pub struct ReplicaIdentity: Standard {
         /// Whether the name server receives the broker's heartbeats.
@@ -82,7 +81,7 @@ body! {
     /// A broker set, as the name servers know it.
     #[derive(Eq)]
     pub struct ReplicasInfo: Standard {
-        /// The in-sync replicas: the brokers that hold every acknowledged message.
+        /// The brokers that hold every acknowledged message.
         in_sync_replicas: Vec<ReplicaIdentity> = "inSyncReplicas";
         /// Where clients reach the master.
         master_address: Option<String> = "masterAddress";

@@ -1,8 +1,4 @@
 //! JSON bodies for resetting and querying the offsets of running consumers (`ResetOffsetBody` of RocketMQ 4.9.8).
-//! Numbers in parentheses are request codes.
-//!
-//! `body!` declares a struct with the JSON name of each field. `Fastjson` is the dialect of RocketMQ's Java library, in
-//! which a map key can be an object; `large` raises the size limit for reading.
 
 use super::{BodyError, Flavour, MessageQueue, body};
 use crate::json::{FromValue, ToJson, Value, Writer, encode};

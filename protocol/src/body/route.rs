@@ -1,8 +1,5 @@
-//! The JSON bodies in which a name server returns a topic's route (its brokers and queues) and the brokers of each
-//! cluster (`TopicRouteData` of RocketMQ 4.9.8).
-//!
-//! In `body!`, `= "name"` is a field's JSON name, `| "alias"` is also accepted when reading, and `: Standard` means
-//! that the body is written as standard JSON. Numbers in parentheses are request codes.
+//! The JSON bodies in which a name server returns a topic's route and the brokers of each cluster (`TopicRouteData` of
+//! RocketMQ 4.9.8).
 
 use super::body;
 use std::collections::BTreeMap;
@@ -17,8 +14,8 @@ body! {
         perm: i32 = "perm";
         /// The number of queues that consumers read.
         read_queue_nums: i32 = "readQueueNums";
-        /// Flags of RocketMQ's "unit mode" (`TopicSysFlag`): 1 unit topic, 2 has a unit subscription. RocketMQ up to
-        /// 4.8.0 and the Go client spell the name `topicSynFlag`.
+        /// Flags of unit mode (`TopicSysFlag`): 1 unit topic, 2 has a unit subscription. RocketMQ up to 4.8.0 and the
+        /// Go client spell the name `topicSynFlag`.
         topic_sys_flag: i32 = "topicSysFlag" | "topicSynFlag";
         /// The number of queues that producers write to.
         write_queue_nums: i32 = "writeQueueNums";
@@ -26,7 +23,7 @@ body! {
 }
 
 body! {
-    /// A master and its slaves, which share one broker name.
+    /// The brokers of one set.
     #[derive(Eq, Hash)]
     pub struct BrokerData: Standard {
         /// Broker id (0 = master) → `ip:port`.

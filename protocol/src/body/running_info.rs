@@ -1,5 +1,5 @@
 //! The bodies in which a consumer reports on itself: the answers to `GET_CONSUMER_RUNNING_INFO` (307) and
-//! `CONSUME_MESSAGE_DIRECTLY` (309), as in RocketMQ 4.9.8. Each field is followed by its JSON name.
+//! `CONSUME_MESSAGE_DIRECTLY` (309), as in RocketMQ 4.9.8.
 
 use super::{MessageQueue, SubscriptionData, body, wire_enum};
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ impl ConsumerRunningInfo {
     pub const CONSUME_TYPE: &'static str = "PROP_CONSUME_TYPE";
     /// Name of the client's version.
     pub const CLIENT_VERSION: &'static str = "PROP_CLIENT_VERSION";
-    /// Start time, ms.
+    /// Start time, ms since 1970.
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
     /// Marks a consumer in receive (POP) mode. Such a consumer reports another consume type, because the tools of
     /// RocketMQ 4.x fail on `CONSUME_POP`.

@@ -1,7 +1,4 @@
 //! The settings of consumer groups (`SubscriptionGroupConfig` of RocketMQ 4.9.8), as JSON bodies.
-//!
-//! `body!` declares a struct and the JSON name of each field. `Fastjson` writes the JSON dialect of RocketMQ's Java
-//! library, and `large` raises the body's size limit.
 
 use super::{DataVersion, body};
 use std::collections::BTreeMap;

@@ -1,8 +1,5 @@
 //! The JSON form of a broker's table of topics, as in RocketMQ 4.9.8. It is sent in the answer to
 //! `GET_ALL_TOPIC_CONFIG` and in broker registrations, and stored in the file `topics.json`.
-//!
-//! In `body!`, the strings after a field are its JSON name and any aliases. `Fastjson` selects the JSON dialect of
-//! Java's fastjson library, and `large` raises the size limit for parsing.
 
 use super::{body, wire_enum};
 use std::collections::BTreeMap;
@@ -54,7 +51,7 @@ body! {
         topic_filter_type: TopicFilterType = "topicFilterType";
         /// The topic's name. The name server uses this field, not the topic's key in `topic_config_table`.
         topic_name: String = "topicName";
-        /// Flag bits of RocketMQ's "unit mode": 1 for a unit topic, 2 for a topic with a unit subscription.
+        /// Flag bits of unit mode: 1 for a unit topic, 2 for a topic with a unit subscription.
         topic_sys_flag: i32 = "topicSysFlag";
         /// The number of writable queues.
         write_queue_nums: i32 = "writeQueueNums", default 16;

@@ -1,8 +1,5 @@
 //! JSON bodies of the requests that manage and check users and their access policies in ACL 2.0, the access control of
 //! RocketMQ 5.x (`UserInfo` and `AclInfo` of RocketMQ 5.5).
-//!
-//! In `body!`, the string after each field is its JSON name, and `: Fastjson` selects the JSON dialect of Java's
-//! fastjson library.
 
 use super::body;
 

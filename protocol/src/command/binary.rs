@@ -1,6 +1,5 @@
 //! Parses the binary encoding of a frame's header (`RocketMQSerializable` of RocketMQ 4.9.8): the fixed fields, the
-//! remark, then the ext fields (key-value pairs). Keys and values are kept as spans of the frame instead of being
-//! copied.
+//! remark, then the ext fields. Keys and values are kept as spans of the frame instead of being copied.
 
 use bytes::{Buf, Bytes};
 
@@ -85,7 +84,6 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads a string with an i16 length prefix. `what` is the error text if it does not fit.
     fn read_i16_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
         let len = self
             .rest()
@@ -94,7 +92,6 @@ impl Reader<'_> {
         self.read_prefixed(2, len.map(i32::from), what)
     }
 
-    /// Reads a string with an i32 length prefix. `what` is the error text if it does not fit.
     fn read_i32_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
         let len = self
             .rest()
@@ -103,8 +100,7 @@ impl Reader<'_> {
         self.read_prefixed(4, len, what)
     }
 
-    /// Skips the length prefix and returns the span of the `len` bytes after it. `len` is `None` if the prefix itself
-    /// is incomplete.
+    /// `len` is `None` if the length prefix itself is incomplete. `what` is the error text if the string does not fit.
     fn read_prefixed(
         &mut self,
         prefix_len: usize,

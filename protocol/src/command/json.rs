@@ -5,9 +5,8 @@
 //! and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8, which is
 //! replaced.
 //!
-//! A *member* is a name-value pair of a JSON object. The *ext fields* are the request-specific pairs in the member
-//! `extFields`. Text is returned as a `Span`: a range of the *head* (the header's bytes) or, if the text had to be
-//! unescaped or repaired, of the command's *arena* (a side buffer).
+//! Text is returned as a `Span` of the header's bytes or, if it had to be unescaped or repaired, of the command's
+//! arena.
 
 use std::ops::Range;
 
@@ -32,12 +31,11 @@ struct ParseFailed;
 /// level.
 const MAX_DEPTH: u32 = 32;
 
-/// Reads a header into an empty command.
 pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<(), FrameError> {
     read_header(head, command, true)
 }
 
-/// Implements `read`. `use_fast_path` lets tests compare the fast paths with the general parser.
+/// `use_fast_path` lets tests compare the fast paths with the general parser.
 fn read_header(
     head: Bytes,
     command: &mut Command,
@@ -58,7 +56,6 @@ fn read_header(
         let (at, what) = reader.failure;
         return Err(FrameError::Json { at, what });
     }
-    // The remark is a slice of the frame if possible, and is otherwise copied out of the arena.
     command.remark = members.remark.map(|span| {
         let in_frame = span
             .is_in_head()
@@ -78,7 +75,6 @@ fn read_header(
     Ok(())
 }
 
-/// The members of a header except the ext fields.
 #[derive(Default)]
 struct Members {
     code: i32,
@@ -167,7 +163,6 @@ struct Reader<'h, 'c> {
 }
 
 impl Reader<'_, '_> {
-    /// Reads the whole header object into `members` and `self.ext`.
     fn read_header_object(&mut self, members: &mut Members) -> Result<()> {
         self.skip_whitespace();
         self.expect(b'{', "no opening brace")?;
@@ -230,7 +225,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads a field's value and stores the field. A field whose value is null is left out.
+    /// A field whose value is null is left out.
     fn read_ext_field(&mut self, name: Span) -> Result<()> {
         match self.read_value()? {
             Some(value) if !self.ext.push_spans(name, value) => {
@@ -272,8 +267,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads the next member of an object. Returns false at the end of the object. `read` gets the name and reads the
-    /// value.
+    /// Returns false at the end of the object. `read` gets the member's name and reads its value.
     #[inline]
     fn member(&mut self, read: impl FnOnce(&mut Self, Span) -> Result<()>) -> Result<bool> {
         self.skip_whitespace_and_commas();
@@ -297,7 +291,6 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads a member's name in any accepted form, and the colon after it.
     #[cold]
     fn slow_name(&mut self) -> Result<Span> {
         let name = self.read_name()?;
@@ -306,8 +299,8 @@ impl Reader<'_, '_> {
         Ok(name)
     }
 
-    /// Reads a member's name, quoted or not. A number, object or array is accepted too, because fastjson writes map
-    /// keys that way in nested values.
+    /// A name may be quoted or not. A number, object or array is accepted too, because fastjson writes map keys that
+    /// way in nested values.
     fn read_name(&mut self) -> Result<Span> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.string(quote),
@@ -323,7 +316,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads any value, and returns its text, or `None` for null.
+    /// Returns the value's text, or `None` for null.
     fn read_value(&mut self) -> Result<Option<Span>> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.string(quote).map(Some),
@@ -332,7 +325,6 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads a number, `true` or `false`. Returns `None` for `null`.
     fn literal(&mut self) -> Result<Option<Span>> {
         let start = self.at;
         match self.word() {
@@ -424,7 +416,6 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Skips a value that is not needed.
     fn skip_value(&mut self) -> Result<()> {
         self.skip_depth += 1;
         self.read_value()?;
@@ -451,7 +442,6 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads a sequence of characters that occur in names, numbers and literals.
     fn word(&mut self) -> &[u8] {
         let rest = &self.text[self.at..];
         let is_word = |byte: &u8| {
@@ -520,7 +510,6 @@ mod tests {
 
     use super::*;
 
-    /// Reads a header with the quick steps and without them.
     fn both_ways(head: &[u8]) -> [std::result::Result<Command, FrameError>; 2] {
         [true, false].map(|use_fast_path| {
             let mut command = Command::default();
@@ -528,7 +517,6 @@ mod tests {
         })
     }
 
-    /// The JSON headers of the recorded frames.
     fn recorded() -> Vec<Vec<u8>> {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/frames");
         let files = std::fs::read_dir(folder).expect("the recorded frames");

@@ -1,6 +1,5 @@
-//! Scanning helpers for the JSON headers of frames: finding the end of a string, parsing numbers, and unescaping. The
-//! `fast_` functions accept only the compact form that Java and this crate write; on `None` the caller falls back to
-//! the general parser.
+//! Scanning helpers for the JSON headers of frames. The `fast_` functions accept only the compact form that Java and
+//! this crate write; on `None` the caller falls back to the general parser.
 
 use std::ops::Range;
 
@@ -132,8 +131,7 @@ pub(super) fn is_number(word: &[u8]) -> bool {
     digits(whole) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
 }
 
-/// Parses an integer as leniently as fastjson, RocketMQ's JSON library: empty text is 0, booleans are 1 and 0, and
-/// fractions are truncated.
+/// Parses an integer as leniently as fastjson: empty text is 0, booleans are 1 and 0, and fractions are truncated.
 pub(super) fn parse_int(text: &[u8]) -> Option<i32> {
     let text = std::str::from_utf8(text).ok()?;
     if let Ok(number) = text.parse() {
@@ -203,7 +201,6 @@ impl Unescaper<'_> {
         }
     }
 
-    /// Decodes the escape sequence that follows a backslash.
     fn decode_escape(&mut self) -> Result<char, &'static str> {
         let Some(byte) = self.text.get(self.at).copied() else {
             return Err("string without end");
@@ -224,7 +221,7 @@ impl Unescaper<'_> {
         })
     }
 
-    /// Decodes a `\u` escape, or two that form a surrogate pair. A lone surrogate becomes U+FFFD.
+    /// Also decodes two escapes that form a surrogate pair. A lone surrogate becomes U+FFFD.
     fn decode_unicode_escape(&mut self) -> Result<char, &'static str> {
         let unit = self.read_hex(4)?;
         if (0xD800..0xDC00).contains(&unit) && self.text[self.at..].starts_with(b"\\u") {

@@ -1,9 +1,5 @@
-//! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. A frame consists of a length
-//! field, a *header word* (the header's encoding and length), the header, and the body. Its *head* is everything before
-//! the body. *Ext fields* are the header's request-specific key-value pairs.
-//!
-//! The modules `json` and `binary` read the two header encodings, and `write` writes them. [`UsualSend`] is a fast path
-//! for parsing the common form of a send request.
+//! [`Command`]: a request or an answer of RocketMQ's remoting protocol, and its encoders. The *head* of a frame is
+//! everything before its body.
 //!
 //! A received command only refers to its frame. A command that the program creates owns its fields. Frequent answers
 //! are written without a command: [`encode_answer_head`] encodes a typed header directly into the output buffer.
@@ -41,7 +37,7 @@ pub enum SerializeType {
 }
 
 impl SerializeType {
-    /// Decodes the top byte of the header word, the four bytes after a frame's length field.
+    /// Decodes the top byte of the header word.
     #[doc(hidden)]
     pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {

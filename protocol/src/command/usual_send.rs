@@ -44,7 +44,6 @@ const NAMES: [&str; 17] = [
     "m",
     "n",
 ];
-/// The index of `a`, the first one-letter name, in `NAMES`.
 const FIRST_LETTER_INDEX: usize = 3;
 
 /// A `SEND_MESSAGE_V2` or `SEND_BATCH_MESSAGE` request with a JSON header in the usual form.
@@ -69,7 +68,7 @@ pub struct UsualSend {
 #[doc(hidden)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 
-/// The parsed header fields. The ranges point into `arena`, a buffer with copies of the string values.
+/// The ranges point into `arena`.
 #[derive(Debug, Default)]
 struct Fields {
     /// Holds the numeric and boolean fields. Its string fields are empty.
@@ -107,7 +106,6 @@ impl UsualSend {
         let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
         let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
-        // The members after `extFields`: flag, language, opaque and version.
         let tail = HeaderTail::read(rest.get(len..)?)?;
         (tail.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {
@@ -170,7 +168,6 @@ impl Fields {
         let bytes = text.as_bytes();
         let (mut at, mut seen_mask) = (0, 0);
         loop {
-            // Read the name: one letter, or one of the three access control fields, for which `letter` is `None`.
             let (index, letter) = match *bytes.get(at..)? {
                 [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => (
                     FIRST_LETTER_INDEX + usize::from(letter - b'a'),
@@ -190,7 +187,7 @@ impl Fields {
                 return None;
             }
             seen_mask |= 1 << index;
-            // Read the value. The 4 bytes are the quotes around the name, the colon and the value's opening quote.
+            // The 4 bytes are the quotes around the name, the colon and the value's opening quote.
             let start = at + NAMES.get(index)?.len() + 4;
             let end = find_quote_or_escape(bytes, start, b'"')?;
             at = if letter == Some(b'i') {

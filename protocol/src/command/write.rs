@@ -1,6 +1,6 @@
 //! Writes the header of a frame, as JSON or in RocketMQ's binary encoding. The JSON is what Java writes: members in
-//! alphabetical order, and the value of every ext field (the request-specific key-value pairs) as a string. Only
-//! `serializeTypeCurrentRPC` is left out, because nobody reads it.
+//! alphabetical order, and the value of every ext field as a string. Only `serializeTypeCurrentRPC` is left out,
+//! because nobody reads it.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,7 +11,6 @@ use crate::frame::{MAX_HEADER_LEN, PREFIX_LEN};
 use crate::header::{FieldSink, Header, NoHeader};
 use crate::language::Language;
 
-/// A header without its ext fields.
 pub(super) struct Head<'a> {
     pub(super) serialize: SerializeType,
     pub(super) code: i32,
@@ -23,7 +22,6 @@ pub(super) struct Head<'a> {
     pub(super) body_len: usize,
 }
 
-/// Appends a frame without its body, taking the ext fields from a typed header.
 pub(super) fn head_with_header<'h>(
     out: &mut BytesMut,
     head: &Head<'_>,
@@ -52,7 +50,6 @@ pub(super) fn head_with_header<'h>(
     fill_in_prefix(out, start, head, fits);
 }
 
-/// Appends a frame without its body, taking the ext fields from `ext`.
 pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields) {
     let start = out.len();
     out.put_bytes(0, PREFIX_LEN);
@@ -77,9 +74,9 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
     fill_in_prefix(out, start, head, fits);
 }
 
-/// Fills in the prefix that was reserved at `start`: the frame's length, and the header word (the header's encoding and
-/// length). `fits` is false if a field was too long for its length prefix. In that case, or if the whole header is too
-/// long, the header is replaced by a small one that reports the error.
+/// Fills in the prefix that was reserved at `start`: the length field and the header word. `fits` is false if a field
+/// was too long for its length prefix. In that case, or if the whole header is too long, the header is replaced by a
+/// small one that reports the error.
 fn fill_in_prefix(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     let header_len = out.len() - start - PREFIX_LEN;
     if !fits || header_len > MAX_HEADER_LEN {
@@ -153,7 +150,6 @@ fn put_int(out: &mut BytesMut, number: i32) {
 /// Without fields, nothing is written.
 struct JsonSink<'o> {
     out: &'o mut BytesMut,
-    /// What the first field begins with.
     opening: &'static [u8],
     /// Zero until the first field is written. Only that matters, so `begin_named` does not count later fields.
     field_count: usize,
@@ -207,14 +203,12 @@ impl FieldSink for JsonSink<'_> {
         put_escaped(self.out, value);
     }
 
-    /// As `put`, with a pre-encoded name.
     #[inline]
     fn put_named(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
         put_escaped(self.out, value);
     }
 
-    /// As `put_named`, for a value that needs no escaping.
     #[inline]
     fn put_plain(&mut self, name: &FieldName, value: &str) {
         self.begin_named(name);
@@ -260,7 +254,6 @@ pub struct EncodedFields {
     fields: Vec<(String, String)>,
     json: BytesMut,
     binary: BytesMut,
-    /// A field cannot be carried by a binary header.
     too_long_for_binary: bool,
 }
 
@@ -334,7 +327,6 @@ fn first_escaped(text: &[u8]) -> Option<usize> {
     Some(clean + text.get(clean..)?.iter().position(needs_escape)?)
 }
 
-/// Writes a binary header with its block of fields.
 struct BinarySink<'o> {
     out: &'o mut BytesMut,
     /// The position of the block's 4-byte length, which `close` fills in.

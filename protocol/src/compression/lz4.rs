@@ -28,7 +28,6 @@ pub(super) fn decompress(body: &[u8], max_decompressed_len: usize) -> io::Result
     Ok(decompressed)
 }
 
-/// Reads the compressed bytes, and records whether the decoder asked for more than were left.
 struct EofTrackingReader<'a> {
     rest: &'a [u8],
     read_past_end: bool,

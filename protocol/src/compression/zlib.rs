@@ -8,7 +8,6 @@ pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::Compre
     let level = Compression::new(u32::try_from(level.clamp(0, 9)).unwrap_or(5));
     // `true`: write the zlib header and checksum.
     let mut compressor = Compress::new(level, true);
-    // Start with room for half the input plus some overhead. The loop grows the buffer if that is too small.
     let mut out = Vec::with_capacity(body.len() / 2 + 64);
     loop {
         let rest = body
@@ -21,8 +20,8 @@ pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::Compre
     }
 }
 
-/// Decompresses `body`. Stops after `limit + 1` bytes, so that the caller can detect output that exceeds `limit`. Uses
-/// flate2's low-level API, because its `Read` adapter does not report a truncated stream.
+/// Stops after `limit + 1` bytes, so that the caller can detect output that exceeds `limit`. Uses flate2's low-level
+/// API, because its `Read` adapter does not report a truncated stream.
 pub(super) fn inflate(body: &[u8], limit: usize) -> Result<Vec<u8>, &'static str> {
     let max_len = limit.saturating_add(1);
     // `true`: expect the zlib header and checksum.
@@ -43,7 +42,6 @@ pub(super) fn inflate(body: &[u8], limit: usize) -> Result<Vec<u8>, &'static str
         if out.len() < out.capacity() {
             return Err("it ends too early");
         }
-        // Double the buffer, up to `max_len`.
         out.reserve_exact(out.len().min(max_len - out.len()));
     }
 }

@@ -1,8 +1,5 @@
-//! Headers of the requests that manage the ACL accounts of RocketMQ 4.9.8, and the names of the *ext fields* (key-value
-//! pairs in a header) that any request may carry.
-//!
-//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
-//! value of a missing field.
+//! Headers of the requests that manage the ACL accounts of RocketMQ 4.9.8, and the names of the ext fields that any
+//! request may carry.
 
 use super::header;
 
@@ -50,7 +47,7 @@ header! {
 
     /// Answer to `GET_BROKER_CLUSTER_ACL_INFO` (52).
     pub struct GetBrokerAclConfigResponse<'a> {
-        /// The version of the broker's ACL: a `DataVersion` (change counter and timestamp) as JSON.
+        /// The version of the broker's ACL: a `DataVersion` as JSON.
         version: &'a str = b"version",
         /// JSON object: file path → DataVersion (4.9.3+).
         all_acl_file_version: Option<&'a str> = b"allAclFileVersion",

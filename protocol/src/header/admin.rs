@@ -1,8 +1,5 @@
 //! Headers of administrative requests to a broker (`RequestCode` of RocketMQ 4.9.8), except access control.
 //! Administrative requests that are not listed have no header fields.
-//!
-//! Each field is followed by its name on the wire, and by `or DEFAULT` if it has a default. Numbers in parentheses are
-//! request codes. "5.x" marks fields added by RocketMQ 5.
 
 use super::header;
 
@@ -21,7 +18,7 @@ header! {
         perm: i32 = b"perm",
         /// `SINGLE_TAG` or `MULTI_TAG`.
         topic_filter_type: &'a str = b"topicFilterType",
-        /// Flags of RocketMQ's unit mode (partitioned deployments): 1 = unit topic, 2 = has unit subscriptions.
+        /// Flags of unit mode: 1 = unit topic, 2 = has unit subscriptions.
         topic_sys_flag: Option<i32> = b"topicSysFlag",
         /// Ordered topic.
         order: bool = b"order" or false,
@@ -146,7 +143,7 @@ header! {
         consumer_group: &'a str = b"consumerGroup",
         /// Client id.
         client_id: Option<&'a str> = b"clientId",
-        /// The message's offset id, which encodes its broker's address and its commit log offset.
+        /// The message's offset id.
         msg_id: Option<&'a str> = b"msgId",
         /// Set by the relaying broker.
         broker_name: Option<&'a str> = b"brokerName",

@@ -1,7 +1,5 @@
 //! Headers of the requests with which a backup tool copies a broker's commit log. `BEGIN_BACKUP` returns the log's
 //! offset range, and `READ_LOG` reads it piece by piece. Only mini-MQ has these requests.
-//!
-//! `header!` declares a struct with the wire name of each field.
 
 use super::header;
 
@@ -11,9 +9,9 @@ pub const LONGEST_LOG_READ: i64 = 8 << 20;
 header! {
     /// The answer to `BEGIN_BACKUP`. Its body is the list of the store's queues, compressed with zlib.
     pub struct BeginBackupResponse<'a> {
-        /// The name that master and slaves share.
+        /// The name of the broker set.
         broker_name: &'a str = b"brokerName",
-        /// The size of each commit log file.
+        /// The size of each commit log file, in bytes.
         file_size: i64 = b"fileSize",
         /// The first offset of the log.
         first: i64 = b"first",

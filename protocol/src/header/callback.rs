@@ -1,24 +1,21 @@
 //! Headers of the requests that a broker sends to clients, as in RocketMQ 4.9.8. Admin requests that a broker forwards
 //! to clients, such as an offset reset, keep their headers and are not listed here.
-//!
-//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
-//! value of a missing field.
 
 use super::header;
 
 header! {
     /// Request `CHECK_TRANSACTION_STATE` (39): asks a producer for the outcome of a transaction. The body is the half
-    /// message, the transaction's uncommitted message.
+    /// message.
     pub struct CheckTransactionStateRequest<'a> {
         /// Queue offset of the half message.
         tran_state_table_offset: i64 = b"tranStateTableOffset",
         /// Commit-log offset of the half message.
         commit_log_offset: i64 = b"commitLogOffset",
-        /// Unique id the client gave the message.
+        /// The message's unique key.
         msg_id: Option<&'a str> = b"msgId",
         /// The same value as `msg_id`.
         transaction_id: Option<&'a str> = b"transactionId",
-        /// The id assigned by the broker, which encodes its address and the commit-log offset.
+        /// The offset id of the half message.
         offset_msg_id: Option<&'a str> = b"offsetMsgId",
         /// Broker name.
         bname: Option<&'a str> = b"bname",

@@ -1,9 +1,4 @@
-//! Headers of requests to a broker about group membership and transactions (`RequestCode` of RocketMQ 4.9.8). A half
-//! message is a transactional message that is not committed yet. In a *transaction check*, the broker asks a producer
-//! whether to commit one.
-//!
-//! In `header!`, `= b"name"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
-//! request codes.
+//! Headers of requests to a broker about group membership and transactions (`RequestCode` of RocketMQ 4.9.8).
 
 use super::header;
 
@@ -24,8 +19,7 @@ header! {
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Request `END_TRANSACTION` (37): commits or rolls back a half message. The frame's free-text `remark` may give a
-    /// reason.
+    /// Request `END_TRANSACTION` (37): commits or rolls back a half message. The remark may give a reason.
     pub struct EndTransactionRequest<'a> {
         /// Producer group.
         producer_group: &'a str = b"producerGroup",
@@ -37,7 +31,7 @@ header! {
         commit_or_rollback: i32 = b"commitOrRollback",
         /// Whether the producer sends this request in reply to a transaction check.
         from_transaction_check: bool = b"fromTransactionCheck" or false,
-        /// Unique id the client gave the message.
+        /// The message's unique key.
         msg_id: &'a str = b"msgId",
         /// Transaction id.
         transaction_id: Option<&'a str> = b"transactionId",
@@ -48,7 +42,7 @@ header! {
     /// Request `RESUME_CHECK_HALF_MESSAGE` (323): restarts the transaction checks of a half message that the broker has
     /// stopped checking and moved to `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub struct ResumeCheckHalfMessageRequest<'a> {
-        /// The message's broker-assigned id, which encodes its commit log offset.
+        /// The message's offset id.
         msg_id: Option<&'a str> = b"msgId",
     }
 }

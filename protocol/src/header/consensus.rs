@@ -1,6 +1,5 @@
-//! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set
-//! (a master and its slaves). An *epoch* is the numbered term of one master. Codes 1005 (`GetMetaDataResponseHeader`)
-//! and 1011 are from RocketMQ 5.x; only mini-MQ has the others.
+//! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set.
+//! Codes 1005 (`GetMetaDataResponseHeader`) and 1011 are from RocketMQ 5.x; only mini-MQ has the others.
 
 use std::borrow::Cow;
 

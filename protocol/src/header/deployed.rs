@@ -1,9 +1,4 @@
-//! Headers of mini-MQ's requests about deployed filters: WebAssembly modules that brokers store by name and version,
-//! and that filter servers run. An *attachment* applies a filter to one consumer group and topic. To *judge* messages
-//! is to run a filter on them.
-//!
-//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
-//! request codes.
+//! Headers of mini-MQ's requests about deployed filters.
 
 use super::header;
 

@@ -1,8 +1,5 @@
 //! Headers of the requests that promote a slave to master and make the old master hand over its role. Only mini-MQ has
 //! them.
-//!
-//! `header!` declares a struct with the wire name of each field; `or` gives the value of an absent field. Numbers in
-//! parentheses are request codes.
 
 use super::header;
 
@@ -43,7 +40,7 @@ header! {
         /// The address from which slaves replicate the new master's log.
         ha_server_addr: &'a str = b"haServerAddr",
         /// Orders competing promotions: the highest value wins. It is the time of the promotion in ms since 1970,
-        /// except in the step `elected`, where it is the epoch (election number) that the name servers assigned.
+        /// except in the step `elected`, where it is the epoch that the name servers assigned.
         elected: i64 = b"elected",
     }
 

@@ -1,7 +1,5 @@
 //! Header fields with which mini-MQ guards against deleting messages too early, through a wrong clock or a shortened
 //! retention time.
-//!
-//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default.
 
 use super::header;
 

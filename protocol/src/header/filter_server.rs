@@ -1,8 +1,5 @@
-//! Request and answer headers for filter servers, which run consumers' message filters next to a broker. A consumer
-//! uploads its filter, and then pulls from the filter server with an ordinary [`super::PullMessageRequest`].
-//!
-//! `header!` declares each struct with the wire names of its fields. Numbers in parentheses are request codes of
-//! RocketMQ 4.9.8.
+//! Request and answer headers for filter servers. A consumer uploads its filter, and then pulls from the filter server
+//! with an ordinary [`super::PullMessageRequest`].
 
 use super::header;
 

@@ -1,5 +1,4 @@
-//! The macros that declare typed headers: structs that are decoded from, and written to, the ext fields (key-value
-//! pairs) of a request or an answer.
+//! The macros that declare typed headers.
 
 /// Declares header structs and implements `Header` for them. Each field is written as `field: Type = b"wireName"`,
 /// optionally followed by `or VALUE`, the value to use if the field is missing.
@@ -85,7 +84,6 @@ macro_rules! header_fields {
     }};
 }
 
-/// The [`FieldName`](crate::header::FieldName) of a wire name.
 macro_rules! field_name {
     ($key:literal) => {{
         use $crate::header::macros::{joined, key_text};

@@ -1,6 +1,5 @@
-//! Typed headers of the remoting protocol (`CommandCustomHeader` of RocketMQ 4.9.8). A command (a request or an answer)
-//! carries its parameters as string key-value pairs, the "ext fields". Each request code has a struct for them. It
-//! works with both wire encodings, JSON and binary, because both are read into [`ExtFields`].
+//! Typed headers of the remoting protocol (`CommandCustomHeader` of RocketMQ 4.9.8). Each request code has a struct for
+//! its ext fields. It works with both wire encodings, JSON and binary, because both are read into [`ExtFields`].
 //!
 //! The submodules declare these structs with the macro `header!`, one family of codes each. A struct has the name of
 //! the Java class, without `Header`. A field is required unless its type is `Option` or its declaration ends in
@@ -142,12 +141,9 @@ impl<'a, A: Header<'a>, B: Header<'a>> Header<'a> for (A, B) {
     }
 }
 
-/// The type of a header field.
 pub(crate) trait FieldValue<'a>: Sized {
-    /// Parses the text of a field.
     fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError>;
 
-    /// The value of a missing field.
     fn absent(field: &'static str) -> Result<Self, HeaderError> {
         Err(HeaderError::Missing { field })
     }

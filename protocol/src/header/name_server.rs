@@ -1,6 +1,5 @@
-//! The headers of requests to the name server and of their answers. Numbers in parentheses are request codes
-//! (`RequestCode` of RocketMQ 4.9.8); requests that are missing here have no header fields. The constants name
-//! mini-MQ's additional header fields (*ext fields*), and some keys of a broker's runtime stats.
+//! The headers of requests to the name server and of their answers (`RequestCode` of RocketMQ 4.9.8). Requests that are
+//! missing here have no header fields.
 
 use super::header;
 
@@ -18,20 +17,20 @@ pub const MASTER_EPOCH: &str = "masterEpoch";
 pub const REPLACED_MASTER: &str = "replacedMaster";
 
 /// The key under which a mini-MQ server reports why it cannot do its job; absent if the server is healthy. It appears
-/// in a broker's runtime stats, and as an ext field in the answers to `GET_NAMESRV_CONFIG` and `GET_FILTER_STATS`.
+/// in a broker's runtime table, and as an ext field in the answers to `GET_NAMESRV_CONFIG` and `GET_FILTER_STATS`.
 pub const TROUBLE: &str = "trouble";
-/// A key prefix in a broker's runtime stats, followed by a producer group. The value counts the open transactions that
+/// A key prefix in a broker's runtime table, followed by a producer group. The value counts the open transactions that
 /// the broker could not check, because no producer of the group could be asked.
 #[doc(hidden)]
 pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 
-/// The key of the mini-MQ version in a broker's runtime stats.
+/// The key of the mini-MQ version in a broker's runtime table.
 #[doc(hidden)]
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
-/// An ext field that asks to include broker sets (a master and its slaves) that are down. `GET_BROKER_CLUSTER_INFO`
-/// then also lists sets that recently lost their last address. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered
-/// topic also has the queues that the cluster-wide settings assign to such sets.
+/// An ext field that asks to include broker sets that are down. `GET_BROKER_CLUSTER_INFO` then also lists sets that
+/// recently lost their last address. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered topic also has the queues
+/// that the catalog assigns to such sets.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 

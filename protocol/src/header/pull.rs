@@ -1,6 +1,5 @@
-//! The request and response headers for pulling messages, looking up messages, and reading or committing queue offsets.
-//! Numbers in parentheses are request codes (`RequestCode` of RocketMQ 4.9.8). The byte string after each field is its
-//! name on the wire, and "5.x" marks fields added by RocketMQ 5.
+//! The headers for pulling messages, looking up messages, and reading or committing queue offsets (`RequestCode` of
+//! RocketMQ 4.9.8).
 
 use super::header;
 

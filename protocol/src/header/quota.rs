@@ -1,5 +1,4 @@
-//! Header fields and frame flags for rate quotas on topics, groups and accounts, an extension of mini-MQ. An *ext
-//! field* is a key-value pair in a frame's header.
+//! Header fields and frame flags for rate quotas on topics, groups and accounts, an extension of mini-MQ.
 
 use super::header;
 

@@ -1,5 +1,4 @@
-//! Headers for receive mode (POP in RocketMQ 5.x). The broker hands out individual messages and hides each from the
-//! group until it is acknowledged by its receipt handle, or its invisibility timeout expires.
+//! Headers for receive mode (POP in RocketMQ 5.x).
 
 use std::fmt;
 
@@ -13,11 +12,11 @@ pub const POLLING_TIMEOUT: i32 = 210;
 pub const MOST_RECEIVED: i32 = 32;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
-/// An extension field in mini-MQ's answers: how many of the request's receipt handles were stale, because they refer to
-/// an earlier delivery of their message or to no delivery at all.
+/// An ext field in mini-MQ's answers: how many of the request's receipt handles were stale, because they refer to an
+/// earlier delivery of their message or to no delivery at all.
 pub const STALE: &str = "stale";
-/// An extension field of `POP_MESSAGE`, mini-MQ only: the broker validates the request and stores the start offsets of
-/// a new group, but delivers no message.
+/// An ext field of `POP_MESSAGE`, mini-MQ only: the broker validates the request and stores the start offsets of a new
+/// group, but delivers no message.
 #[doc(hidden)]
 pub const BEGIN_ONLY: &str = "beginOnly";
 

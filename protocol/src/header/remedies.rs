@@ -1,8 +1,5 @@
 //! Headers of mini-MQ's admin requests that list, replay or discard dead letters, and that move a consumer group past a
 //! message that blocks its queue. A dead letter is *handled* once it has been replayed or discarded.
-//!
-//! In `header!`, `= b"key"` is a field's name on the wire, and `or VALUE` is its default. Numbers in parentheses are
-//! request codes.
 
 use std::ops::Range;
 

@@ -1,8 +1,4 @@
-//! Headers of mini-MQ's admin requests that purge a topic or manage the archive, the bucket or folder to which a broker
-//! copies messages for long retention.
-//!
-//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
-//! value of a missing field.
+//! Headers of mini-MQ's admin requests that purge a topic or manage the archive.
 
 use super::header;
 
@@ -42,7 +38,7 @@ header! {
     /// Request `FIND_ARCHIVE_ORPHANS` (31074).
     #[non_exhaustive]
     pub struct ArchiveOrphansRequest {
-        /// Whether to remove the orphans (objects that the broker does not use), instead of only listing them.
+        /// Whether to remove the orphans instead of only listing them.
         remove: bool = b"remove" or false,
     }
 

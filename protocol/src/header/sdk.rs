@@ -1,8 +1,5 @@
-//! The header fields (ext fields) that a proxy adds when it calls a broker on behalf of a gRPC SDK client of RocketMQ
-//! 5.x. Also the headers of `DESCRIBE_FOR_SDK`, with which a proxy fetches topic and group settings for such a client.
-//!
-//! Numbers in parentheses are request codes. In `header!`, `b"..."` is a field's name on the wire, and `or` gives the
-//! value of a missing field.
+//! The ext fields that a proxy adds when it calls a broker on behalf of an SDK client, and the headers of
+//! `DESCRIBE_FOR_SDK`, with which a proxy fetches topic and group settings for such a client.
 
 use std::net::SocketAddr;
 
@@ -33,8 +30,8 @@ pub const SDK_CLIENT: &str = "sdkClient";
 /// received messages has reached the client. The request names the first message of the batch.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
-/// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for server-to-client commands) at this
-/// proxy, so the broker cannot send requests to that client.
+/// Marks the heartbeat of a client that has no Telemetry stream at this proxy, so the broker cannot send requests to
+/// that client.
 #[doc(hidden)]
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
@@ -75,8 +72,7 @@ header! {
     pub struct DescribeForSdkResponse<'a> {
         /// The topic's attribute `message.type`.
         message_type: Option<&'a str> = b"messageType",
-        /// Whether the consumer group is FIFO: messages with the same ordering key ("message group") are delivered in
-        /// order.
+        /// Whether the consumer group is FIFO.
         in_order: bool = b"order" or false,
         /// The maximum number of delivery attempts for a message.
         attempts: i32 = b"attempts" or 1,

@@ -1,6 +1,4 @@
-//! Headers of the requests that send messages, return them for a retry, and list or recall timed messages (those
-//! scheduled for later delivery). Numbers in parentheses are request codes. On the wire, a header is a set of key-value
-//! pairs, the "ext fields".
+//! Headers of the requests that send messages, return them for a retry, and list or recall timed messages.
 
 use super::{EncodedFields, FieldSink, Header, HeaderError, header, header_fields};
 use crate::code::request;
@@ -32,7 +30,7 @@ header! {
         properties: Option<&'a str> = b"properties",
         /// How often the message has been redelivered. Absent means 0.
         reconsume_times: Option<i32> = b"reconsumeTimes",
-        /// RocketMQ's `unitMode` client setting, for deployments that are split into isolated units.
+        /// RocketMQ's client setting `unitMode`.
         unit_mode: bool = b"unitMode" or false,
         /// Overrides the consumer group's retry limit, for a message sent to a `%RETRY%` topic.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
@@ -45,8 +43,7 @@ header! {
     /// Describes the stored message. Sent with `SUCCESS`, `FLUSH_DISK_TIMEOUT`, `SLAVE_NOT_AVAILABLE` and
     /// `FLUSH_SLAVE_TIMEOUT`. Refusals have [`SendMessageRefusal`].
     pub struct SendMessageResponse<'a> {
-        /// The offset message id, which encodes the broker's address and the commit log offset. For a batch, the ids
-        /// are joined by `,`.
+        /// The offset id. For a batch, the ids are joined by `,`.
         msg_id: &'a str = b"msgId",
         /// The queue to which the message was sent.
         queue_id: i32 = b"queueId",
@@ -63,13 +60,13 @@ header! {
     /// The variant of [`SendMessageResponse`] that brokers with support for timed messages write. It has
     /// `recall_handle` in place of `transaction_id`.
     pub struct SendMessageAnswer<'a> {
-        /// Offset message id. For a batch, the ids are joined by `,`.
+        /// The offset id. For a batch, the ids are joined by `,`.
         msg_id: &'a str = b"msgId",
         /// The queue to which the message was sent.
         queue_id: i32 = b"queueId",
         /// Offset in that queue, or in the internal queue in which the message awaits delivery.
         queue_offset: i64 = b"queueOffset",
-        /// The handle for recalling (cancelling) a timed message.
+        /// The handle for recalling a timed message.
         recall_handle: Option<&'a str> = b"recallHandle",
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
@@ -128,7 +125,7 @@ header! {
         origin_msg_id: Option<&'a str> = b"originMsgId",
         /// Topic it was sent to.
         origin_topic: Option<&'a str> = b"originTopic",
-        /// RocketMQ's `unitMode` client setting, for deployments that are split into isolated units.
+        /// RocketMQ's client setting `unitMode`.
         unit_mode: bool = b"unitMode" or false,
         /// Overrides the group's retry limit, if the client's version is V3_4_9 or later.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
@@ -141,7 +138,7 @@ header! {
 /// as the property `LAST_ERROR`.
 pub const LAST_ERROR: &str = "lastError";
 
-/// The maximum length of a consumer's error text, in bytes.
+/// In bytes.
 const MAX_ERROR_LEN: usize = 1024;
 
 /// Truncates a consumer's error text to the maximum length, and puts it on one line.

@@ -1,7 +1,6 @@
 //! Headers of the requests that manage users and their ACL policies. A *subject* is the user to whom a policy applies.
 //!
-//! Numbers in parentheses are request codes: 3001 to 3010 are those of RocketMQ 5.5, and the others are mini-MQ
-//! extensions. In `header!`, `b"..."` is a field's name on the wire.
+//! The codes 3001 to 3010 are those of RocketMQ 5.5, and the others are mini-MQ extensions.
 
 use super::header;
 
@@ -51,7 +50,7 @@ header! {
     /// Request `CHECK_ACCESS` (31050): asks whether a user may perform an action on a resource.
     #[non_exhaustive]
     pub struct CheckAccessRequest<'a> {
-        /// A user, or an account in `plain_acl.yml`, the ACL file of RocketMQ 4.x.
+        /// A user, or an account in `plain_acl.yml`.
         username: &'a str = b"username",
         /// The action to check, such as `Pub` or `Sub`.
         action: &'a str = b"action",

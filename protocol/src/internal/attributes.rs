@@ -5,9 +5,7 @@ use std::ops::RangeInclusive;
 use super::dedup::WINDOW_ATTRIBUTE;
 use crate::body::Attributes;
 
-/// One attribute.
 pub struct Attribute {
-    /// The attribute's name.
     pub key: &'static str,
     values: AllowedValues,
     /// Whether the attribute cannot be removed once it is set.
@@ -63,7 +61,6 @@ const TOPIC_ATTRIBUTES: &[Attribute] = &[
     SEND_RATE,
 ];
 
-/// Why an attribute is refused.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages say it")]
 pub enum AttributeError {
@@ -124,7 +121,6 @@ impl Attribute {
         self
     }
 
-    /// The value of this numeric attribute, if it is set.
     pub fn number_in(&self, attributes: &Option<Attributes>) -> Option<i64> {
         attributes.as_ref()?.get(self.key)?.parse().ok()
     }
@@ -156,16 +152,13 @@ impl Attribute {
 /// The kind of object that has attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Owner {
-    /// A topic.
     Topic,
-    /// A consumer group.
     Group,
     /// An account or user, whose attributes are its quotas.
     Account,
 }
 
 impl Owner {
-    /// The name of this kind, for error messages.
     pub fn noun(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -200,7 +193,6 @@ impl Owner {
             .find(|attribute| attribute.key == key)
     }
 
-    /// Checks one attribute.
     pub fn check(self, key: &str, value: &str) -> Result<(), AttributeError> {
         let unknown = || AttributeError::Unknown {
             owner: self,

@@ -13,11 +13,9 @@ body! {
         addr: String = "addr";
         /// The id that the client has chosen.
         client_id: String = "clientId";
-        /// The groups in which it consumes.
         consumer_groups: Vec<String> = "consumerGroups";
         /// The programming language of its library.
         language: String = "language";
-        /// The groups in which it produces.
         producer_groups: Vec<String> = "producerGroups";
         /// The version of its library.
         version: String = "version";

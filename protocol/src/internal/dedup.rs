@@ -18,7 +18,7 @@ pub const DUPLICATE: &str = "duplicate";
 /// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. Present if any message is a
 /// duplicate.
 pub const PLACEMENTS: &str = "placements";
-/// The prefix of a key in a broker's runtime stats; the topic's name follows. The key exists if the broker remembers
+/// The prefix of a key in a broker's runtime table; the topic's name follows. The key exists if the broker remembers
 /// the topic's messages for less than the configured window, and its value is the number of seconds covered.
 pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
@@ -28,7 +28,6 @@ const MAX_KEY_LEN: usize = 128;
 /// Where one message of a send is stored. Formatted as `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement<'a> {
-    /// The message's queue.
     pub queue_id: i32,
     /// The offset in that queue, or in the internal queue in which the message awaits delivery.
     pub queue_offset: i64,
@@ -86,8 +85,7 @@ pub struct SendAnswer<'a> {
     pub stored: SendMessageAnswer<'a>,
     /// See [`PLACEMENTS`].
     pub placements: Option<&'a str>,
-    /// The unique key of a half (uncommitted transactional) message. RocketMQ 5.x returns it, and some clients track
-    /// the transaction by it.
+    /// The unique key of a half message. RocketMQ 5.x returns it, and some clients track the transaction by it.
     pub transaction_id: Option<&'a str>,
 }
 

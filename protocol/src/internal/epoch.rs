@@ -1,15 +1,14 @@
-//! Numbering of the master epochs of a broker set (a master and its slaves).
+//! Numbering of the master epochs of a broker set.
 //!
-//! An epoch is the term of one master, and normally gets the previous number plus 1. An operator can also install a
-//! master that may lack messages, by a manual promotion or by a forced or unclean election. The number then jumps to
-//! the start of the next *generation*, a fixed-size range of epoch numbers. A broker can therefore see from the epochs
-//! alone whether an operator has accepted a loss of messages.
+//! An epoch normally gets the previous number plus 1. An operator can also install a master that may lack messages, by
+//! a manual promotion or by a forced or unclean election. The number then jumps to the start of the next *generation*,
+//! a fixed-size range of epoch numbers. A broker can therefore see from the epochs alone whether an operator has
+//! accepted a loss of messages.
 
 /// A generation begins at a multiple of this number. A replaced master that is unaware of its successor still adds 1 to
 /// its own epoch at each restart. This number is large so that those epochs stay below the successor's.
 pub const EPOCHS_PER_GENERATION: i64 = 1 << 20;
 
-/// The generation to which an epoch belongs.
 #[must_use]
 pub fn generation(epoch: i64) -> i64 {
     epoch / EPOCHS_PER_GENERATION

@@ -13,7 +13,6 @@ pub const FINGERPRINT_FIELD: &str = "fingerprint";
 /// lists them.
 pub const FINGERPRINTS_FIELD: &str = "fingerprints";
 
-/// Adds pairs of an address and a fingerprint to an answer.
 pub fn with_fingerprints<'a>(
     answer: Command,
     brokers: impl Iterator<Item = (&'a String, &'a String)>,

@@ -1,6 +1,5 @@
-//! Header fields and bodies that clients and servers exchange with a gateway: the part of a proxy that relays
-//! RocketMQ's remoting protocol. An *inner address* is the real address of a server behind the gateway. A broker *set*
-//! is a master and its slaves.
+//! Header fields and bodies that clients and servers exchange with a gateway. An *inner address* is the real address of
+//! a server behind the gateway.
 //!
 //! With `SELECT_SERVER`, a client tells the gateway to which server to relay its connection. With `INTRODUCE_CLIENT`,
 //! the gateway tells a server which client is behind a connection.
@@ -63,7 +62,6 @@ pub fn address_conflict(
     ))
 }
 
-/// Where a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     /// The other end of the connection.
@@ -119,13 +117,11 @@ impl fmt::Display for Source {
 }
 
 body! {
-    /// The servers of one broker set.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct SetTopology: Standard {
         /// The address at which RocketMQ's clients reach the set's gateways.
         advertised: Option<String> = "advertised";
-        /// The set's cluster.
         cluster: Option<String> = "cluster";
         /// The filter servers, by the address of their broker.
         filter_servers: BTreeMap<String, Vec<String>> = "filterServers";

@@ -1,9 +1,7 @@
 //! The health problems that a server reports about itself, and the description of its deployment. A broker puts them in
-//! its runtime table (the key-value answer to `GET_BROKER_RUNTIME_INFO`); other servers put them in header fields of an
-//! answer.
+//! its runtime table; other servers put them in header fields of an answer.
 //!
-//! A *node* is an all-in-one `minimq` process with a broker and other servers. A *broker set* is a master and its
-//! slaves; a node's *peers* are the nodes of its set. In `body!`, each field is followed by its JSON name.
+//! A node's *peers* are the nodes of its set.
 
 use std::collections::HashSet;
 
@@ -25,8 +23,8 @@ pub const SYNC_MICROS: &str = "syncMicros";
 pub const DEPLOYMENT: &str = "deployment";
 
 body! {
-    /// Describes the all-in-one `minimq` process in which a server runs, and its peers. Tools use this to name the
-    /// nodes that no longer answer.
+    /// Describes the node in which a server runs, and its peers. Tools use this to name the nodes that no longer
+    /// answer.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Deployment: Standard {
@@ -91,47 +89,32 @@ wire_enum! {
         Server = "server",
         /// Accounts, users and permissions.
         Access = "access",
-        /// The long-term message storage in an object store or folder.
         Archive = "archive",
-        /// The cluster-wide metadata at the name servers.
         Catalog = "catalog",
-        /// Free disk space.
         Disk = "disk",
-        /// The elections of masters.
         Elections = "elections",
-        /// Server-side message filters that an operator has deployed.
         Filters = "filters",
-        /// The offsets of groups.
         Offsets = "offsets",
-        /// The proxy.
         Proxy = "proxy",
         /// The registration at a name server or a broker.
         Registration = "registration",
-        /// Replication within a broker set.
         Replication = "replication",
-        /// The expiry of messages.
         Retention = "retention",
-        /// Accepting messages from producers.
         Sends = "sends",
-        /// The copy at a second site.
         Standby = "standby",
-        /// The commit log, including the broker's metadata records.
+        /// The commit log, including the journal.
         Store = "store",
         /// Timed and delayed messages.
         Timers = "timers",
-        /// Certificates.
         Tls = "tls",
     }
 }
 
 body! {
-    /// One thing that is wrong with a server.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Problem: Standard {
-        /// The severity.
         impact: Impact = "impact";
-        /// The affected component.
         kind: ProblemKind = "kind";
         /// The cause, and the remedy if there is one.
         reason: String = "reason";
@@ -139,7 +122,6 @@ body! {
 }
 
 impl Problem {
-    /// A problem with these fields.
     pub fn new(impact: Impact, kind: ProblemKind, reason: impl Into<String>) -> Self {
         Self {
             impact,
@@ -150,7 +132,6 @@ impl Problem {
 }
 
 body! {
-    /// All that is wrong with a server.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ProblemList: Standard {

@@ -1,8 +1,5 @@
 //! The JSON request and answer with which tools ask a broker for the lag of its consumer groups, as a message count and
 //! as a time.
-//!
-//! In `body!`, the string after a field is its JSON name. `Standard` selects standard JSON rather than Java's fastjson
-//! dialect, and `large` raises the size limit for parsing.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +10,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct LagQuery: Standard {
-        /// Only this group.
         group: Option<String> = "group";
-        /// Only this topic, and the groups that read it.
         topic: Option<String> = "topic";
     }
 }
@@ -42,7 +37,7 @@ body! {
         /// The rates at which messages arrive and are consumed. `None` until the broker has observed the group for some
         /// seconds.
         flow: Option<Flow> = "flow";
-        /// Whether the group has a filter that runs on a filter server, and may yet drop some of the counted messages.
+        /// Whether the group has a deployed filter, which may yet drop some of the counted messages.
         has_deployed_filter: bool = "hasDeployedFilter";
         /// The time for which this master has seen the group neither connected, consuming nor being moved.
         idle_ms: Option<i64> = "idleMillis";
@@ -50,7 +45,6 @@ body! {
         is_unsubscribed: bool = "isUnsubscribed";
         /// The number of unconsumed messages, including those delivered but not yet acknowledged.
         messages: i64 = "messages";
-        /// The number of queues.
         queues: i32 = "queues";
         /// The age of the oldest unconsumed message that passes the group's filter. 0 only if there is none; `None` if
         /// unknown.
@@ -66,7 +60,6 @@ body! {
         is_paused: bool = "isPaused";
         /// The client ids of the members.
         members: Vec<String> = "members";
-        /// Topic → lag.
         topics: BTreeMap<String, TopicLag> = "topics";
     }
 }
@@ -75,7 +68,6 @@ body! {
     /// Answer to GET_GROUP_LAGS.
     #[non_exhaustive]
     pub struct LagReport: Standard, large {
-        /// Group name → report.
         groups: BTreeMap<String, GroupReport> = "groups";
     }
 }

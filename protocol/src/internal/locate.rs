@@ -1,8 +1,8 @@
 //! The JSON request and answer of LOCATE_MESSAGES, with which a tool finds the messages that have a key at one broker,
 //! and learns what each consumer group has done with them.
 //!
-//! In `body!`, each field is followed by its JSON name. When a group fails to consume a message, the broker stores
-//! a *copy* of that *original* message, as a retry or a dead letter.
+//! When a group fails to consume a message, the broker stores a *copy* of that *original* message, as a retry or a dead
+//! letter.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +23,6 @@ body! {
         end_ms: i64 = "endMillis", default i64::MAX;
         /// A message key, or the message id that the producer assigned.
         key: String = "key";
-        /// Maximum number of messages.
         max: i32 = "max";
     }
 }
@@ -85,13 +84,12 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GroupState: Standard {
-        /// The name of a server-side filter that holds up the group at or before this message. The tool fills this in,
+        /// The name of a deployed filter that holds up the group at or before this message. The tool fills this in,
         /// since brokers do not store the results of filters.
         blocking_filter: Option<String> = "blockingFilter";
-        /// The group.
         group: String = "group";
-        /// Whether a server-side filter is attached to the group. `state` does not reflect whether that filter drops
-        /// the message.
+        /// Whether a deployed filter is attached to the group. `state` does not reflect whether that filter drops the
+        /// message.
         has_filter: bool = "hasFilter";
         /// Whether the group has a member.
         is_online: bool = "isOnline";
@@ -101,7 +99,6 @@ body! {
 }
 
 body! {
-    /// A message, and where it is.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Location: Standard {
@@ -113,7 +110,6 @@ body! {
         owner: Option<String> = "owner";
         /// The stored record, in Base64.
         record: String = "record";
-        /// Where the message is.
         stage: Stage = "stage";
         /// The topic to which the message was sent.
         topic: String = "topic";
@@ -121,7 +117,6 @@ body! {
 }
 
 impl Location {
-    /// Encodes the record.
     pub fn set_record(&mut self, record: MessageView) {
         self.record = STANDARD.encode(record.into_raw());
     }
@@ -139,7 +134,6 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct FailedDelivery: Standard {
-        /// The group that has failed.
         group: String = "group";
         /// Identifies the original message: the result of `original_message_key`.
         original: String = "original";

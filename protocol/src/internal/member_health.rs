@@ -1,9 +1,5 @@
-//! Health data for automatic failover. Each member of a broker set (a master and its slaves) reports the state of its
-//! disk and replication links in its heartbeat. The name servers, which elect the master, answer with the members that
-//! they consider unhealthy.
-//!
-//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
-//! Fastjson dialect.
+//! Health data for automatic failover. Each member of a broker set reports the state of its disk and replication links
+//! in its heartbeat. The name servers answer with the members that they consider unhealthy.
 
 use std::time::Duration;
 
@@ -24,9 +20,7 @@ body! {
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
-        /// The median duration, µs.
         median_us: i64 = "medianMicros";
-        /// The minimum duration, µs.
         min_us: i64 = "minMicros";
         /// The part of `wait_us` that comes again and again, and has not stopped, µs.
         recurring_wait_us: i64 = "recurringWaitMicros";
@@ -37,7 +31,6 @@ body! {
 }
 
 impl SyncTimes {
-    /// Converts the durations to microseconds.
     pub fn new(median: Duration, min: Duration) -> Self {
         Self {
             median_us: median.as_micros() as i64,
@@ -46,7 +39,6 @@ impl SyncTimes {
         }
     }
 
-    /// Adds the two waits.
     #[must_use]
     pub fn with_waits(self, wait: Duration, recurring: Duration) -> Self {
         Self {
@@ -75,7 +67,7 @@ body! {
     #[non_exhaustive]
     pub struct HealthSample: Standard {
         /// Whether the member is a master that is cut off from its slaves: it needs one, but none currently grants it a
-        /// lease (a time-limited permission to act as master).
+        /// lease.
         is_isolated: bool = "isolated";
         /// The member's `minInSyncReplicas`: with fewer members in sync, it acknowledges nothing as master.
         min_in_sync: i64 = "minInSync";
@@ -88,7 +80,6 @@ body! {
 }
 
 impl HealthSample {
-    /// Creates a sample from the measurements.
     pub fn new(is_isolated: bool, stall_ms: i64, sync_times: Option<SyncTimes>) -> Self {
         Self {
             is_isolated,

@@ -1,9 +1,7 @@
 //! Protocol extensions that only mini-MQ's crates use, with no stability guarantee. Each submodule has the wire types
 //! or shared rules of one feature.
 //!
-//! This file has the remaining constants. Those ending in `_FIELD` name ext fields, the key-value pairs in the header
-//! of a request or an answer. A *broker set* is a master and its slaves; with automatic failover, the name servers
-//! elect its master.
+//! Constants whose names end in `_FIELD` name ext fields.
 
 pub mod attributes;
 pub mod catalog;
@@ -45,7 +43,7 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
 pub const PROBE_FIELD: &str = "probe";
 
 /// In a `READ_LOG` request, with which the backup tool reads the commit log: reports that the record at the requested
-/// offset is corrupt. The broker then checks that record.
+/// offset is damaged. The broker then checks that record.
 pub const CORRUPT_FIELD: &str = "damaged";
 
 /// In the answer to `BEGIN_BACKUP`: the end of the range is not confirmed, so a failover may remove it.
@@ -60,7 +58,7 @@ pub const BACKED_UP_FIELD: &str = "backedUp";
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
 /// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
-/// consumed them. They appear in a broker's runtime stats and in the answer to `GET_CONSUME_STATS`.
+/// consumed them. They appear in a broker's runtime table and in the answer to `GET_CONSUME_STATS`.
 pub const LOST_MESSAGES: &str = "lostMessages.";
 
 /// In `GET_CONSUME_STATS` for an offline group: asks to omit the topics in which the group still has offsets, but to

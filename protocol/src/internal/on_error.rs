@@ -1,4 +1,4 @@
-//! The error policy of a server-side message filter, which selects the messages that a consumer group receives.
+//! The error policy of an attachment.
 
 /// What becomes of a message on which a filter fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

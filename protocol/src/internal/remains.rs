@@ -1,8 +1,5 @@
-//! The JSON request and answer of COUNT_REMAINS. Before a broker set (a master and its slaves) or some of its queues
-//! are removed, a tool counts the *remains*: the messages there that are still needed, and would be lost.
-//!
-//! In `body!`, `: Standard` selects standard JSON output, `large` raises the size limit, and `= "name"` is a field's
-//! JSON key.
+//! The JSON request and answer of COUNT_REMAINS. Before a broker set or some of its queues are removed, a tool counts
+//! the *remains*: the messages there that are still needed, and would be lost.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +38,7 @@ wire_enum! {
         Transactions = "transactions",
         /// An unhandled dead letter, or a transaction that the broker has abandoned.
         DeadLetters = "dead-letters",
-        /// The message's topic is kept in the archive (tiered storage), and its retention time has not expired.
+        /// The message's topic is kept in the archive, and its retention time has not expired.
         Archived = "archived",
     }
 }
@@ -62,7 +59,6 @@ body! {
         /// Whether `count` may be incomplete, because the archive or a message store that the broker set used earlier
         /// may hold messages that the answering broker does not know.
         is_count_unknown: bool = "isCountUnknown";
-        /// Why the messages are still needed.
         kind: RemainsKind = "kind";
         /// The topic. `None` if the broker counted messages that await delivery without reading their records, or if
         /// the entry stands for unknown messages in the archive.

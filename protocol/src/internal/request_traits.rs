@@ -1,12 +1,11 @@
-//! Properties of request codes that determine how brokers, gateways (proxies that relay this protocol) and admin tools
-//! treat a request. Each code lists its traits where it is declared, in [`crate::code::request`].
+//! Properties of request codes that determine how brokers, gateways and admin tools treat a request. Each code lists
+//! its traits where it is declared, in [`crate::code::request`].
 //!
-//! "Trait" means such a property here, not a Rust trait. A broker set is a master and its slaves.
+//! "Trait" means such a property here, not a Rust trait.
 
 use crate::code::{request, traits_of};
 use crate::{Command, SerializeType};
 
-/// A property of a request code.
 #[derive(Clone, Copy, Debug)]
 pub enum Trait {
     /// The request modifies state, so a tool's dry run does not send it.
@@ -15,8 +14,7 @@ pub enum Trait {
     Admin,
     /// A broker writes a line into the audit log.
     Audited,
-    /// The request produces or consumes messages. A broker set that has yet to join the catalog (the cluster-wide
-    /// settings) refuses it.
+    /// The request produces or consumes messages. A broker set that has yet to join the catalog refuses it.
     Traffic,
     /// A broker serves the request even before it has caught up with the catalog.
     ServedEarly,
@@ -47,7 +45,6 @@ pub enum Trait {
 
 // These functions loop over slice patterns, because a `const fn` cannot use iterators.
 impl Trait {
-    /// Whether requests with this code have the trait.
     pub const fn applies_to(self, code: i32) -> bool {
         let mut traits = traits_of(code);
         while let [first, rest @ ..] = traits {
@@ -66,7 +63,6 @@ impl Trait {
         codes
     }
 
-    /// The number of codes that have this trait.
     pub const fn count(self) -> usize {
         self.fill(&mut [0; request::ALL.len()])
     }

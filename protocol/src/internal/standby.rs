@@ -1,4 +1,4 @@
-//! `FOLLOW_LOG`, with which a *standby*, the copy of a set at a second site, asks its master what is new.
+//! `FOLLOW_LOG`, with which a standby asks its master what is new.
 
 use crate::body::body;
 

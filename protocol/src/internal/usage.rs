@@ -1,8 +1,5 @@
 //! How a broker reports its disk usage: the JSON request and answer for the usage by topic, and keys in its runtime
-//! table (the key-value answer to `GET_BROKER_RUNTIME_INFO`).
-//!
-//! In `body!`, each field is followed by its JSON name. `Standard` selects standard JSON rather than the dialect of
-//! Java's Fastjson, and `large` raises the size limit.
+//! table.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +32,7 @@ body! {
         bytes: i64 = "bytes";
         /// When the newest message was stored; 0 if there is none.
         last_ms: i64 = "lastMillis";
-        /// The number of readable messages, including those in the archive (tiered storage).
+        /// The number of readable messages, including those in the archive.
         messages: i64 = "messages";
         /// Estimated bytes of purged or expired messages that are still in the commit log.
         purged_bytes: i64 = "purgedBytes";
@@ -50,7 +47,6 @@ body! {
     /// Answer to GET_TOPIC_USAGE.
     #[non_exhaustive]
     pub struct UsageReport: Standard, large {
-        /// Topic name → usage.
         topics: BTreeMap<String, TopicUsage> = "topics";
     }
 }

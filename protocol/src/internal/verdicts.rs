@@ -1,9 +1,7 @@
-//! Protocol constants for deployed message filters: WebAssembly modules that a filter server runs on behalf of a
-//! broker. With the request `JUDGE_MESSAGES`, the broker sends it message records and gets a verdict, keep or drop, for
-//! each.
+//! Protocol constants for deployed filters. With the request `JUDGE_MESSAGES`, a broker sends records to a filter
+//! server and gets a verdict, keep or drop, for each.
 //!
-//! This file has the names of optional header fields (which older peers ignore), a response code, a cache limit, a
-//! message property, and a helper that strips the body from a record.
+//! The header fields are optional, and older peers ignore them.
 
 use crate::MessageView;
 use crate::message::{MAGIC_AT, body_at, body_len_at};
@@ -44,7 +42,6 @@ pub fn append_without_body(message: &MessageView, out: &mut Vec<u8>) {
     let raw = message.raw();
     let body_len = message.body().len();
     let size = (raw.len() - body_len) as u32;
-    // Write the new record size, the fields before the body, a body length of 0, and the fields after the body.
     out.extend_from_slice(&size.to_be_bytes());
     out.extend_from_slice(&raw[MAGIC_AT..body_len_at(message.sys_flag())]);
     out.extend_from_slice(&0_u32.to_be_bytes());

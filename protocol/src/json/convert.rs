@@ -1,9 +1,6 @@
 //! Conversions between Rust values and JSON, as lenient as Java's fastjson (`RemotingSerializable` of RocketMQ 4.9.8).
 //! Numbers are read from strings and strings from numbers, and booleans from both. A map key may be an object, or a
 //! string that holds an object's JSON.
-//!
-//! `Value::Reference` is a fastjson `{"$ref":…}` that could not be resolved, and is read as null. A writer's *flavour*
-//! is standard JSON, or fastjson's dialect, in which keys need not be strings.
 
 use super::error::BodyError;
 use super::value::Value;
@@ -69,7 +66,6 @@ impl FromValue for bool {
     }
 }
 
-/// Reads a whole number in any accepted form.
 fn read_integer(value: &Value<'_>) -> Result<Option<i64>, BodyError> {
     let text = match value {
         Value::Null | Value::Reference(_) => return Ok(None),
@@ -170,7 +166,6 @@ impl<T: FromValue> FromValue for Vec<T> {
 }
 
 impl<T: FromValue + Ord> FromValue for BTreeSet<T> {
-    /// Reads it like a list.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
         Ok(Vec::from_value(value)?.map(BTreeSet::from_iter))
     }
@@ -376,7 +371,6 @@ impl ToJson for Value<'_> {
     }
 }
 
-/// Wraps the key of a parsed object, so that it can be written back.
 struct Key<'v, 'a>(&'v Value<'a>);
 
 impl WriteKey for Key<'_, '_> {

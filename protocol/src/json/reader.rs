@@ -61,7 +61,6 @@ pub fn read_with(text: &str, limits: Limits) -> Result<Value<'_>, JsonError> {
     if reader.at < reader.bytes.len() {
         return Err(reader.error(Problem::Trailing));
     }
-    // Replace each `{"$ref":"path"}` with a copy of the value at that path.
     if reader.saw_reference {
         reference::resolve(&mut value, limits);
     }
@@ -86,7 +85,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The error if `expected` is missing here or the text ends.
     fn expected_error(&self, expected: &'static str) -> JsonError {
         self.error(if self.at < self.bytes.len() {
             Problem::Expected(expected)
@@ -99,7 +97,6 @@ impl<'a> Reader<'a> {
         self.bytes.get(self.at).copied()
     }
 
-    /// If `byte` is next, moves past it.
     fn consume(&mut self, byte: u8) -> bool {
         let taken = self.peek() == Some(byte);
         self.at += usize::from(taken);
@@ -163,7 +160,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Skips an opening bracket or brace and calls `read`, within the depth limit.
     fn nested(
         &mut self,
         read: fn(&mut Self) -> Result<Value<'a>, JsonError>,
@@ -216,8 +212,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Turns the members into a value. `{"$ref":"path"}` becomes a reference: fastjson writes one when an object occurs
-    /// twice.
+    /// `{"$ref":"path"}` becomes a reference.
     fn object_or_reference(&mut self, mut members: Vec<(Value<'a>, Value<'a>)>) -> Value<'a> {
         let is_reference = match members.as_slice() {
             [(key, Value::Text(_))] => key.as_text() == Some("$ref"),
@@ -437,7 +432,6 @@ fn normalize_number(text: &str) -> Cow<'_, str> {
     Cow::Owned(format!("{sign}{integer_part}{fraction}{rest}"))
 }
 
-/// Whether an unquoted name can start with this byte. All bytes of non-ASCII characters are allowed.
 fn starts_name(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte == b'$' || byte >= 0x80
 }

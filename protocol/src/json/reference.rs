@@ -7,7 +7,6 @@
 use super::reader::Limits;
 use super::value::Value;
 
-/// Limit of the references that are resolved in a text.
 const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.

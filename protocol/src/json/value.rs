@@ -22,8 +22,8 @@ pub enum Value<'a> {
     /// An object. Keeps the order of the text, and repeated members. Most keys are texts, but Java also writes
     /// numbers and objects as keys.
     Object(Vec<(Value<'a>, Value<'a>)>),
-    /// A `{"$ref":"path"}`, which fastjson writes for a repeated object, whose target could not be resolved. It is read
-    /// as null, so that the rest of the document stays usable.
+    /// A `{"$ref":"path"}` whose target could not be resolved. It is read as null, so that the rest of the document
+    /// stays usable.
     Reference(Cow<'a, str>),
 }
 
@@ -69,7 +69,6 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Cuts `text` to 40 characters, for error messages.
 fn shorten(text: &str) -> String {
     match text.char_indices().nth(40) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
@@ -125,7 +124,6 @@ impl<'v, 'a> Members<'v, 'a> {
     }
 }
 
-/// Whether two names are equal if case, `_` and `-` are ignored.
 fn eq_loosely(left: &str, right: &str) -> bool {
     fn folded(text: &str) -> impl Iterator<Item = u8> {
         text.bytes()

@@ -1,7 +1,5 @@
-//! Distinguishes valid commit log records, corrupt records and other bytes, for recovery, scans and tools (`CommitLog`
+//! Distinguishes valid commit log records, damaged records and other bytes, for recovery, scans and tools (`CommitLog`
 //! of RocketMQ 4.9.8).
-//!
-//! Every record has a checksum of its body. It may also end with a *seal*: a checksum of the whole record.
 
 use super::checksum::ChecksumStatus;
 use super::layout::{Layout, MessageError};
@@ -13,7 +11,7 @@ use crate::properties::Soundness;
 pub enum VerifyBody {
     /// Verify the seal, or the body's checksum if there is no seal.
     Crc,
-    /// Verify no checksum, unless the properties look corrupt.
+    /// Verify no checksum, unless the properties look damaged.
     Skip,
 }
 
@@ -48,7 +46,7 @@ pub enum Verdict<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// The body's checksum or the seal does not match. If the two numbers are equal, only the seal failed: the body is
-    /// intact, but any other field may be corrupt.
+    /// intact, but any other field may be damaged.
     #[error("{}", self.checksum_error_text(*.stored, *.computed))]
     BodyCrc {
         /// The body checksum stored in the record.
@@ -63,7 +61,7 @@ pub enum Damage {
     #[error("the topic holds a zero byte")]
     TopicZeroByte,
     /// The properties contain zero bytes or are not UTF-8. Because a producer may write a zero byte into a value, the
-    /// caller must decide whether the record is corrupt. See [`Soundness`].
+    /// caller must decide whether the record is damaged. See [`Soundness`].
     #[error("the properties text is not sound: {0:?}")]
     Properties(Soundness),
 }
@@ -119,8 +117,8 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         layout,
     };
     let damage = match verify_body {
-        // Verify the seal. If it does not match, the body's checksum shows whether the corruption is in the body or
-        // elsewhere. Without a seal, topic and properties can only be checked for plausibility.
+        // If the seal does not match, the body's checksum shows whether the damage is in the body or elsewhere. Without
+        // a seal, topic and properties can only be checked for plausibility.
         VerifyBody::Crc => match ChecksumStatus::of(&record) {
             ChecksumStatus::Valid => None,
             ChecksumStatus::Mismatch => {
@@ -128,7 +126,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
             }
             ChecksumStatus::Absent => body_corruption(&record).or_else(|| text_corruption(&record)),
         },
-        // Suspicious text is not corrupt if the seal is valid: the producer wrote it that way.
+        // Suspicious text is not damage if the seal is valid: the producer wrote it that way.
         VerifyBody::Skip => text_corruption(&record)
             .filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid),
     };
@@ -150,7 +148,6 @@ fn body_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     })
 }
 
-/// Looks for signs of corruption in topic and properties: zero bytes, or invalid UTF-8.
 fn text_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     if record.topic().as_bytes().contains(&0) {
         return Some(Damage::TopicZeroByte);

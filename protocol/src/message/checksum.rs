@@ -1,5 +1,4 @@
-//! The checksum over a whole commit log record, called the *seal*, in the format of RocketMQ 5
-//! (`enabledAppendPropCRC`).
+//! The seal of a record, in the format of RocketMQ 5 (`enabledAppendPropCRC`).
 //!
 //! The seal is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten decimal digits with the least significant
 //! first, and the pair separator 0x02. The number is the CRC-32 of all bytes before these 20, without its highest bit.
@@ -24,21 +23,20 @@ const DIGITS: usize = 10;
 /// Bytes of a seal that are always the same.
 const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 
-/// Three separators that precede the seal of a deferred message: a delayed, timed or uncommitted transactional one.
-/// Property parsers skip them as empty pairs.
+/// Three separators that precede the seal of a deferred message: a delayed, timed or half message. Property parsers
+/// skip them as empty pairs.
 ///
 /// When mini-MQ up to 0.1.4 delivers or abandons such a message, it copies the properties byte for byte, so the stale
-/// seal would make the copy look corrupt. The marker shows that the seal was computed for the deferred original. It has
+/// seal would make the copy look damaged. The marker shows that the seal was computed for the deferred original. It has
 /// three separators because ordinary records have one, and a single flipped bit could turn that into two.
 const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
 /// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
-/// the log, it appends a property. Without room for that property, the stale seal would stay last and look corrupt.
+/// the log, it appends a property. Without room for that property, the stale seal would stay last and look damaged.
 const DEFERRED_RESERVE: usize = 32;
 
 /// Up to this length, hashing a body again is faster than combining its hash with that of the head.
 const MAX_REHASHED_BODY: usize = 4096;
 
-/// The result of verifying a record's seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChecksumStatus {
     Valid,
@@ -48,8 +46,8 @@ pub(super) enum ChecksumStatus {
 }
 
 impl ChecksumStatus {
-    /// Verifies the record's seal. No flag says whether a record has a seal, and the seal itself may be corrupt, so it
-    /// is recognised by how closely the last 20 bytes resemble one.
+    /// No flag says whether a record has a seal, and the seal itself may be damaged, so it is recognised by how closely
+    /// the last 20 bytes resemble one.
     pub(super) fn of(record: &RecordRef<'_>) -> Self {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
@@ -72,7 +70,7 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // A seal that does not match: either its digits are right and a constant byte is corrupt, or it is
+            // A seal that does not match: either its digits are right and a constant byte is damaged, or it is
             // well-formed and not stale, but has other digits.
             Self::Mismatch
         } else {

@@ -187,7 +187,6 @@ impl RecordFields<'_> {
     }
 }
 
-/// The part of the output that is not written yet.
 struct Cursor<'a>(&'a mut [u8]);
 
 impl Cursor<'_> {

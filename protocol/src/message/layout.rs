@@ -1,5 +1,4 @@
-//! The byte layout of a commit log record: the positions of its fields, and `Layout`, which locates the body, topic and
-//! properties. The "born" host and timestamp are the producer's; the flag word is RocketMQ's `sysFlag`.
+//! The byte layout of a record. The "born" host and timestamp are the producer's.
 
 use std::ops::Range;
 
@@ -9,10 +8,9 @@ use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32.cast_signed();
 /// Magic of a record whose topic has a length field of two bytes (5.x). Such records are read but not written.
 pub const MAGIC_V2: i32 = 0xDAA3_20AB_u32.cast_signed();
-/// Magic of a filler ("blank" in RocketMQ): padding that takes up the rest of a commit-log file when the next record
-/// does not fit.
+/// Magic of a blank: padding that takes up the rest of a commit-log file when the next record does not fit.
 pub const MAGIC_BLANK: i32 = 0xCBD4_3194_u32.cast_signed();
-/// Length of a filler's header: size and magic. The rest of a filler is ignored.
+/// Length of a blank's header: size and magic. The rest of a blank is ignored.
 pub const BLANK_LEN: usize = 8;
 
 /// Position of the record's size, i32.
@@ -121,16 +119,16 @@ pub(crate) fn read_i64(bytes: &[u8], at: usize) -> i64 {
 /// Why bytes are not a readable record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// The magic is neither that of a record nor that of a filler.
+    /// The magic is neither that of a record nor that of a blank.
     #[error("no message here: magic {magic:#010x} instead of 0xdaa320a7")]
     Magic {
         /// The magic that was found; 0 if there are fewer than 8 bytes.
         magic: i32,
     },
-    /// The filler at the end of a commit-log file. The rest of the file is unused.
+    /// The blank at the end of a commit-log file. The rest of the file is unused.
     #[error("no message here but the filler of {size} bytes that ends a commit-log file")]
     Blank {
-        /// Number of bytes up to the end of the file, as stated in the filler.
+        /// Number of bytes up to the end of the file, as stated in the blank.
         size: i32,
     },
     /// The stated size exceeds the available bytes, or is too small for a record.
@@ -217,8 +215,8 @@ impl Layout {
             part,
         };
 
-        // Walk over body, topic and properties, each of which follows its length field. The positions cannot overflow:
-        // each length has at most 31 bits and is checked against the size before the next is added.
+        // The positions cannot overflow: each length has at most 31 bits and is checked against the size before the
+        // next is added.
         let body_at = body_at(read_i32(record, SYS_FLAG_AT));
         let body_len =
             u32::try_from(read_i32(record, body_at - 4)).map_err(|_| bad_length("body"))?;
@@ -253,7 +251,6 @@ impl Layout {
         })
     }
 
-    /// As [`Layout::of`], and also calls [`Layout::check_fields`].
     #[inline]
     pub(crate) fn of_message(bytes: &[u8]) -> Result<Self, MessageError> {
         let layout = Self::of(bytes)?;

@@ -1,7 +1,4 @@
-//! The entries for users and accounts in the catalog, the versioned store of cluster-wide settings on the name servers.
-//!
-//! In `setting!`, `struct Name: Kind` declares the value of the catalog entries of that kind. The string after each
-//! field is its JSON name.
+//! The catalog's entries for users and accounts.
 
 use std::collections::BTreeSet;
 

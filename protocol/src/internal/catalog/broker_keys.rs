@@ -1,15 +1,12 @@
 //! Extensions to RocketMQ's requests `UPDATE_BROKER_CONFIG` and `GET_BROKER_CONFIG`: setting configuration keys for a
 //! whole cluster, and reporting where each value comes from.
-//!
-//! `body!` declares a struct and the JSON name of each field. `Standard` selects standard JSON rather than RocketMQ's
-//! Fastjson dialect.
 
 use std::collections::BTreeMap;
 
 use crate::body::body;
 
-/// A header field of `UPDATE_BROKER_CONFIG`. If present, the request's keys are stored in the catalog (the cluster-wide
-/// settings on the name servers). An empty value removes its key from the catalog.
+/// A header field of `UPDATE_BROKER_CONFIG`. If present, the request's keys are stored in the catalog. An empty value
+/// removes its key from the catalog.
 pub const CLUSTER_FIELD: &str = "catalogKeys";
 /// A header field of `GET_BROKER_CONFIG`. If present, the answer's body is [`KeyOrigins`], and its header carries this
 /// field too.

@@ -1,8 +1,4 @@
-//! A client's in-memory copy of the catalog (the cluster-wide settings on the name servers), and the edits that it
-//! turns into compare-and-set proposals.
-//!
-//! An entry's key is `kind/name`. The catalog's revision rises with each change, and each entry has the revision at
-//! which it last changed.
+//! A client's in-memory copy of the catalog, and the edits that it turns into compare-and-set proposals.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +14,9 @@ const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
 /// All entries of one version of a catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    /// The version of the catalog.
     pub version: Version,
     /// Whether the name server that sent the entries uses access control.
     pub checks_access: bool,
-    /// The entries by key.
     pub entries: BTreeMap<String, Entry>,
 }
 
@@ -162,12 +156,10 @@ pub struct Edits {
 }
 
 impl Edits {
-    /// Creates or changes an entry.
     pub fn set<T: Setting>(&mut self, name: &str, value: &T) {
         self.values.insert(T::KIND.key(name), Some(value.encode()));
     }
 
-    /// Removes an entry, if there is one.
     pub fn remove(&mut self, kind: Kind, name: &str) {
         self.values.insert(kind.key(name), None);
     }

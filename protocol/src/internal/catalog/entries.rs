@@ -1,8 +1,4 @@
-//! The entries of the catalog (the cluster-wide settings on the name servers) for broker sets, topics, topic
-//! tombstones, consumer groups and broker configuration keys. A broker set, or "set", is a master and its slaves. An
-//! entry's revision is the catalog's version number at the entry's last change.
-//!
-//! In `setting!`, the name after the struct's colon is the kind of entry, and each field's string is its JSON key.
+//! The catalog's entries for broker sets, topics, topic tombstones, consumer groups and broker configuration keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -13,11 +9,9 @@ use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
 
 use super::setting::{RawFields, setting};
 
-/// Maximum number of tombstones in a catalog.
 pub const MAX_TOMBSTONES: usize = 5_000;
 
 wire_enum! {
-    /// The lifecycle state of a broker set.
     #[derive(Default)]
     pub enum SetState {
         /// The set accepts topics and messages.
@@ -63,14 +57,12 @@ setting! {
     }
 }
 
-/// A topic's queues and permission at one set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Placement {
     /// `readQueueNums`.
     pub read: i32,
     /// `writeQueueNums`.
     pub write: i32,
-    /// The permission bits.
     pub perm: i32,
 }
 
@@ -82,7 +74,6 @@ impl Placement {
         perm: 0,
     };
 
-    /// The placement in a broker's settings.
     pub fn of(topic: &TopicConfig) -> Self {
         Self {
             read: topic.read_queue_nums,
@@ -232,7 +223,6 @@ impl TopicEntry {
         self.attributes.get("reserve.time")?.parse().ok()
     }
 
-    /// Gives a set a placement.
     pub fn place(&mut self, set: &str, placement: Placement) {
         self.deleted_at.clear();
         self.left.remove(set);

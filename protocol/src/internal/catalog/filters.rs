@@ -1,6 +1,5 @@
-//! The entries for deployed message filters in the catalog, the key-value store of cluster-wide settings on the name
-//! servers. An entry's *name* identifies it among the entries of its kind. The entries omit the filter's module (its
-//! WebAssembly code), which is too large, and timestamps, which differ between brokers.
+//! The catalog's entries for deployed filters. They omit the filter's module, which is too large, and timestamps, which
+//! differ between brokers.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +18,10 @@ setting! {
 }
 
 impl FilterEntry {
-    /// The name of the entry for this version of a filter.
     pub fn name(filter: &str, version: i32) -> String {
         format!("{filter}@{version}")
     }
 
-    /// The entry for a filter version.
     pub fn of(version: &FilterVersion) -> Self {
         Self {
             hash: version.hash.clone(),
@@ -33,7 +30,7 @@ impl FilterEntry {
         }
     }
 
-    /// Converts this entry, which is stored under `name`, to a filter version. `None` if the name is malformed.
+    /// `name` is the name under which this entry is stored. Returns `None` if it is malformed.
     pub fn into_version(self, name: &str) -> Option<FilterVersion> {
         let (filter, number) = name.split_once('@')?;
         Some(FilterVersion {
@@ -63,12 +60,10 @@ setting! {
 }
 
 impl AttachmentEntry {
-    /// The name of an attachment's entry.
     pub fn name(group: &str, topic: &str) -> String {
         format!("{topic}@{group}")
     }
 
-    /// The entry for an attachment.
     pub fn of(attachment: &FilterAttachment) -> Self {
         Self {
             filter: attachment.name.clone(),
@@ -80,8 +75,8 @@ impl AttachmentEntry {
         }
     }
 
-    /// Converts this entry, which is stored under `name`, to an attachment whose id and timestamp are unset. `None` if
-    /// the name is malformed.
+    /// `name` is the name under which this entry is stored. Returns `None` if it is malformed. The attachment's id and
+    /// timestamp are unset.
     pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
         let (topic, group) = name.split_once('@')?;
         Some(FilterAttachment {

@@ -1,7 +1,6 @@
-//! The name servers' protocol for the catalog, the settings that all broker sets of a cluster share. At this level a
-//! catalog is a versioned map of opaque values, with compare-and-set. Codes 31100 to 31103.
+//! The name servers' protocol for the catalog (codes 31100 to 31103). At this level a catalog is a versioned map of
+//! opaque values, with compare-and-set.
 //!
-//! A broker *set* is a master and its slaves. The *leader* is the name server that leads the name servers' Raft group.
 //! The four requests, each with its body and its answer:
 //!
 //! - `Staging` → `Version` creates a catalog. A catalog may be larger than one request, so it is uploaded as a draft in
@@ -10,9 +9,6 @@
 //! - `Read` → `Update` fetches the catalog or its latest changes. Each master repeats it as a long poll, and reports in
 //!   it how far its set has applied the catalog (`Progress`).
 //! - `StatusQuery` → `Status` returns those reports, and can wait until given sets have caught up.
-//!
-//! In `body!`, each field is followed by its JSON name. `Standard` means standard JSON rather than RocketMQ's Fastjson
-//! dialect, and `large` raises the size limit for reading.
 //!
 //! Every request has a [`CatalogHeader`]. It is answered with a body, or with a [`Refusal`].
 
@@ -44,7 +40,6 @@ pub const INACTIVE_SETS_FIELD: &str = "inactiveSets";
 
 /// The bytes of JSON that an entry takes besides its key and value: its revision and punctuation.
 const ENTRY_OVERHEAD: usize = 32;
-/// The ext field with the [`Reason`] of a refusal.
 const REASON_FIELD: &str = "catalogRefusal";
 
 /// Whether an answer names this cluster in [`CATALOGS_FIELD`].
@@ -101,7 +96,6 @@ header! {
     /// The header of all catalog requests.
     #[non_exhaustive]
     pub struct CatalogHeader<'a> {
-        /// The cluster whose catalog is meant.
         cluster: &'a str = b"clusterName",
         /// Set if the brokers use access control. A name server without access control then refuses the request with
         /// [`Reason::Unprotected`].
@@ -122,7 +116,6 @@ body! {
 }
 
 impl Version {
-    /// This revision of the catalog with this id.
     #[must_use]
     pub fn new(id: String, revision: i64) -> Self {
         Self { id, revision }
@@ -130,21 +123,17 @@ impl Version {
 }
 
 body! {
-    /// A key with its value.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Entry: Standard {
-        /// The key.
         key: String = "k";
         /// The revision of the catalog that last set it.
         revision: i64 = "r";
-        /// The value.
         value: Opaque = "v";
     }
 }
 
 impl Entry {
-    /// An entry that was last changed at `revision`.
     #[must_use]
     pub fn new(key: String, revision: i64, value: Opaque) -> Self {
         Self {
@@ -172,13 +161,11 @@ body! {
         knows_order: bool = "knowsOrder";
         /// What the set could not apply, as lines for operators. The leader keeps only the first few.
         pending: Vec<String> = "pending";
-        /// The name of the set.
         set: String = "set";
     }
 }
 
 impl Progress {
-    /// What a set has applied, and the keys that it could not apply.
     #[must_use]
     pub fn new(set: String, applied: Version, pending: Vec<String>) -> Self {
         Self {
@@ -234,15 +221,12 @@ body! {
     pub struct Proposal: Standard {
         /// The revisions that these keys must still have, or [`ABSENT`]. Every key in `remove` and `set` needs one.
         expect: BTreeMap<String, i64> = "expect";
-        /// The catalog's id.
         id: String = "id";
         /// The revision that the whole catalog must still have, for a change that depends on the absence of entries.
         if_revision: Option<i64> = "ifRevision";
         /// Whether the change may use [`RESERVED_BYTES`] although it removes no entry, for instance to revoke a right.
         is_urgent: bool = "isUrgent";
-        /// The keys to remove.
         remove: Vec<String> = "remove";
-        /// The values to set.
         set: BTreeMap<String, Opaque> = "set";
     }
 }
@@ -299,7 +283,6 @@ body! {
         entries: Vec<Entry> = "entries";
         /// The catalog that the cluster must still have, or `None` if it must have none.
         replaces: Option<Version> = "replaces";
-        /// The step.
         step: Option<Step> = "step";
         /// The id and first revision of the new catalog.
         version: Version = "version";
@@ -323,7 +306,6 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Follower: Standard {
-        /// The progress that the set last reported.
         progress: Progress = "progress";
         /// The time since that report.
         silent_ms: i64 = "silentMillis";
@@ -331,7 +313,6 @@ body! {
 }
 
 impl Follower {
-    /// A set that last reported `silent_ms` ago.
     #[must_use]
     pub fn new(progress: Progress, silent_ms: i64) -> Self {
         Self {
@@ -391,14 +372,12 @@ wire_enum! {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{remark}")]
 pub struct Refusal {
-    /// The machine-readable cause.
     pub reason: Reason,
     /// Cause and remedy, for operators. It never contains an entry's value, which could be a password.
     pub remark: String,
 }
 
 impl Refusal {
-    /// A refusal.
     pub fn new(reason: Reason, remark: impl Into<String>) -> Self {
         Self {
             reason,
@@ -406,7 +385,6 @@ impl Refusal {
         }
     }
 
-    /// For a change whose outcome is unknown.
     pub fn uncertain(cause: impl fmt::Display) -> Self {
         let remark = format!(
             "the name servers did not confirm the change, but it may still take effect; check, or repeat it: {cause}"
@@ -414,7 +392,6 @@ impl Refusal {
         Self::new(Reason::Uncertain, remark)
     }
 
-    /// Encodes this refusal as the answer to `request`.
     pub fn to_answer(&self, request: &Command) -> Command {
         let code = match self.reason {
             Reason::NoLeader => response::CONTROLLER_NOT_LEADER,
@@ -426,7 +403,7 @@ impl Refusal {
         answer
     }
 
-    /// Decodes the refusal in an answer. Returns `None` for a successful answer.
+    /// Returns `None` for a successful answer.
     pub fn of_answer(answer: &Command) -> Option<Self> {
         let reason = match answer.code {
             response::SUCCESS => return None,

@@ -1,13 +1,9 @@
-//! Requests and entry types of the catalog: a key-value store on the name servers, with the settings that all brokers
-//! of a cluster share. A broker set is a master and its slaves.
+//! Requests and entry types of the catalog. `map` treats it as a versioned map of opaque values, and `setting` gives
+//! the keys and values their format.
 //!
-//! - `map`: the requests that read the store and change it by compare-and-set.
-//! - `setting`: the encoding of keys and values.
-//! - `content`: a client's in-memory copy of the catalog, and edits to it.
-//! - `entries`: the entries for broker sets, topics, consumer groups and broker configuration.
-//! - `accounts`, `filters`: the entries for users and their quotas, and for message filters.
-//! - `sets`: the requests about a broker set's membership in the catalog.
-//! - `broker_keys`: request fields for setting broker configuration cluster-wide.
+//! An entry's key is `KIND/NAME`. The catalog's *revision* rises with each change, and each entry has the revision at
+//! which it last changed. The *leader* is that of the name servers' Raft group. A broker *follows* the catalog when it
+//! keeps a local copy and applies the entries.
 
 pub mod accounts;
 pub mod broker_keys;

@@ -1,8 +1,7 @@
-//! Request and answer bodies for membership in the catalog, the cluster-wide settings on the name servers. A broker
-//! "follows" the catalog when it keeps a local copy and applies the entries.
+//! Request and answer bodies for membership in the catalog.
 //!
-//! A broker set (a master and its slaves; "set" below) joins in three steps: `mqadmin` reads its settings
-//! (`SetSettings`), merges them into the catalog, and sends it `Join`.
+//! A broker set joins in three steps: `mqadmin` reads its settings (`SetSettings`), merges them into the catalog, and
+//! sends it `Join`.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +28,6 @@ wire_enum! {
         NoCatalog = "noCatalog",
         /// The broker has not seen the catalog since it started or became master.
         CatchingUp = "catchingUp",
-        /// The broker follows the catalog.
         Member = "member",
         /// The name servers have lost all or part of the catalog: run `mqadmin cluster init`.
         Lost = "lost",
@@ -48,12 +46,11 @@ body! {
         checks_access: bool = "checksAccess";
         /// Whether it has seen the catalog since it started or became master.
         is_caught_up: bool = "isCaughtUp";
-        /// Whether it is the master of its set.
         is_master: bool = "isMaster";
         /// Whether the broker's release can apply broker configuration keys from the catalog. Release 0.1.5 cannot, and
         /// lists those entries in `pending`.
         knows_broker_keys: bool = "knowsBrokerKeys";
-        /// Whether the broker currently has no filter server on which to run WebAssembly message filters.
+        /// Whether the broker currently has no filter server on which to run deployed filters.
         lacks_filter_server: bool = "lacksFilterServer";
         /// The longest topic retention (`reserve.time`), in hours, that the broker can honour. `None` (no limit) if it
         /// archives old messages.
@@ -67,7 +64,6 @@ body! {
         sets: BTreeMap<String, SetEntry> = "sets";
         /// How far the set's standby is behind, if it has one.
         standby_lag_ms: Option<i64> = "standbyLag";
-        /// The broker's membership in the catalog.
         standing: CatalogMembership = "standing";
         /// Why the broker does not follow the catalog now, and how to fix that.
         trouble: Option<String> = "trouble";
@@ -83,7 +79,6 @@ body! {
         /// The settings in force at this set, by catalog key. A topic's value has the queue counts and permission of
         /// this set only.
         own: BTreeMap<String, Opaque> = "own";
-        /// The set's membership report.
         report: MembershipReport = "report";
         /// The version of the catalog that its users come from.
         users_version: Option<Version> = "usersVersion";
@@ -103,7 +98,6 @@ body! {
 }
 
 impl Join {
-    /// Admits a set whose settings, `own`, are merged into this version.
     #[must_use]
     pub fn new(version: Version, own: BTreeMap<String, Opaque>) -> Self {
         Self { version, own }

@@ -1,5 +1,5 @@
-//! The format of keys and values in the catalog (the cluster-wide settings on the name servers). A value is JSON text
-//! (`Opaque`) that omits default fields, so equal settings have equal bytes.
+//! The format of keys and values in the catalog. A value is JSON text (`Opaque`) that omits default fields, so equal
+//! settings have equal bytes.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,15 @@ use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
 use super::map::Opaque;
 
 wire_enum! {
-    /// What an entry is about. Its key is `KIND/NAME`.
+    /// What an entry is about.
     #[derive(PartialOrd, Ord)]
     pub enum Kind {
-        /// A broker set: a master and its slaves.
         Set = "set",
         /// A tombstone, which tells all broker sets to delete a topic.
         Mark = "mark",
         /// The catalog revision up to which old tombstones have been removed. A single entry, with an empty name.
         DroppedMarks = "droppedMarks",
-        /// A topic.
         Topic = "topic",
-        /// A consumer group.
         Group = "group",
         /// A user, with password and policies.
         User = "user",
@@ -32,7 +29,6 @@ wire_enum! {
         AccountQuota = "quota",
         /// A version of a deployed filter.
         Filter = "filter",
-        /// The assignment of a message filter to a consumer group and topic.
         Attachment = "attachment",
         /// A configuration key of all brokers.
         BrokerKey = "key",
@@ -42,7 +38,6 @@ wire_enum! {
 }
 
 impl Kind {
-    /// The key of the entry with this name.
     pub fn key(self, name: &str) -> String {
         [self.as_str(), "/", name].concat()
     }
@@ -54,9 +49,7 @@ impl Kind {
     }
 }
 
-/// The value of one kind of entry.
 pub trait Setting: FromValue + ToJson {
-    /// The kind of entry that has this type of value.
     const KIND: Kind;
 
     /// Reads a value.
@@ -67,7 +60,6 @@ pub trait Setting: FromValue + ToJson {
         json::decode(value.0.as_bytes())
     }
 
-    /// Writes the value.
     fn encode(&self) -> Opaque {
         to_json_text(self)
     }
@@ -104,7 +96,6 @@ impl RawFields {
         self.0.insert(name.to_owned(), to_json_text(value));
     }
 
-    /// The names of the members.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

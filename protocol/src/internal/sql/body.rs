@@ -1,5 +1,5 @@
 //! Reads a message's body for a SQL filter expression. One pass validates the body as JSON (RFC 8259) and extracts the
-//! values at the expression's paths, such as `$.order.total`.
+//! values at the expression's paths.
 //!
 //! The reader in `crate::json` is unsuitable: it accepts Java's non-standard syntax, rounds numbers, and builds a whole
 //! tree.
@@ -13,7 +13,6 @@ use super::decimal::{Decimal, MAX_NUMBER_LEN};
 use super::paths::{PathId, Paths, ROOT};
 use super::value::Value;
 
-/// Deepest nesting of arrays and objects in a body.
 pub const MAX_BODY_DEPTH: usize = 128;
 
 /// The maximum work that the wildcard `[*]`, `LIKE` and `LENGTH` may do for one message. Reading a byte is one step.
@@ -25,7 +24,7 @@ const INLINE_PATHS: usize = 8;
 /// Why an expression cannot read a body. Positions count from 0, after decompression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnreadableBody {
-    /// The compressed body is corrupt, or decompresses to more than the limit.
+    /// The compressed body is damaged, or decompresses to more than the limit.
     #[error("{0}")]
     Compression(String),
     /// The body is binary, or text in another encoding.
@@ -36,10 +35,8 @@ pub enum UnreadableBody {
         "[*], LIKE and LENGTH need more than {MAX_STEPS} steps for this body: use fewer of them, or a shorter list behind IN"
     )]
     TooManySteps,
-    /// The body is not a single JSON value.
     #[error("the body is not JSON, at byte {0}")]
     NotJson(usize),
-    /// The body is nested deeper than [`MAX_BODY_DEPTH`].
     #[error("the body is nested deeper than {MAX_BODY_DEPTH} levels, at byte {0}")]
     TooDeep(usize),
     /// A number that the expression names cannot be compared.
@@ -94,7 +91,6 @@ impl Document<'_> {
     }
 }
 
-/// An element of an array, or a member of an object.
 pub(super) struct Child<'b> {
     /// The member's name, still escaped. Empty for an array element.
     name: &'b str,
@@ -137,8 +133,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
     })
 }
 
-/// Validates `body` and extracts the values of `paths`, which must not be empty. `paths` is a trie: each node is a
-/// path, and comes after its parent, the path that is one step shorter.
+/// Validates `body` and extracts the values of `paths`, which must not be empty.
 pub(super) fn read_document<'b>(
     body: &'b [u8],
     paths: &Paths,

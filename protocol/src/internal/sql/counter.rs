@@ -1,6 +1,5 @@
-//! Counts the signs of a mistake in a SQL message filter over a sequence of messages. One sign is a *mismatch*, a value
-//! of the wrong type: the filter is `$.price > 100`, but the message's price is a text. The other is a property or body
-//! field that no message has, and that may be misspelt.
+//! Counts the signs of a mistake in a where expression over a sequence of messages. One sign is a mismatch. The other
+//! is a property or body field that no message has, and that may be misspelt.
 //!
 //! For each message, the evaluator calls `start_message`, then `record` and `record_field` as it meets values, and then
 //! `finish_message`. `report` returns the likely mistakes so far, and `never_found` the names that may be merely rare.
@@ -12,8 +11,7 @@ use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
-/// What the evaluations so far have found at a path into the JSON body, such as `$.price`. The variants are ordered,
-/// and a path keeps the highest one seen.
+/// What the evaluations so far have found at a path. The variants are ordered, and a path keeps the highest one seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
     /// No evaluation has read the path.
@@ -32,17 +30,14 @@ pub struct MismatchCounter {
     mistyped: i64,
     /// Each mismatch with the number of messages that had it.
     counts: Vec<(Mismatch, i64)>,
-    /// The mismatches of the current message.
     current_mismatches: Vec<Mismatch>,
-    /// The presence of each body path, indexed by [`PathId`].
+    /// Indexed by [`PathId`].
     path_presence: Vec<Presence>,
     /// Whether any message had the property, in the order of `PropertyNames`.
     is_property_found: Vec<bool>,
 }
 
 impl MismatchCounter {
-    /// Prepares for the next message. `tree` is the parsed expression, and `names` are the properties that it refers
-    /// to.
     pub(super) fn start_message(&mut self, tree: &Tree, names: &PropertyNames) {
         self.current_mismatches.clear();
         self.path_presence

@@ -1,14 +1,12 @@
-//! Size limits and compile errors of selectors: the SQL expressions that filter messages.
+//! Size limits and compile errors of SQL expressions.
 
 /// Longest selector accepted, in bytes.
 pub const MAX_LENGTH: usize = 64 * 1024;
 /// Deepest nesting accepted: parentheses, unary operators and chains of comparisons.
 pub const MAX_DEPTH: usize = 512;
 
-/// Why a selector does not compile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectorError {
-    /// The text is longer than [`MAX_LENGTH`].
     #[error("the expression has {0} bytes, at most {MAX_LENGTH} are accepted")]
     TooLong(usize),
     /// The expression is nested deeper than [`MAX_DEPTH`], near this byte offset.
@@ -17,7 +15,6 @@ pub enum SelectorError {
     /// A character that begins no token.
     #[error("unexpected character {character:?} at byte {at}")]
     Character {
-        /// The character.
         character: char,
         /// Its byte offset in the text.
         at: usize,
@@ -33,7 +30,6 @@ pub enum SelectorError {
     /// A number that RocketMQ's Java parser also refuses: one that is too large, or a float that evaluates to zero.
     #[error("number {text} at byte {at} is out of range")]
     Number {
-        /// The number as written in the selector.
         text: String,
         /// Byte offset of its start.
         at: usize,
@@ -41,7 +37,6 @@ pub enum SelectorError {
     /// The grammar expects another token here.
     #[error("expected {expected} at byte {at}, found {found}")]
     Unexpected {
-        /// The expected token.
         expected: &'static str,
         /// The token found, or "the end".
         found: String,
@@ -51,7 +46,6 @@ pub enum SelectorError {
     /// The syntax is valid but the meaning is not, as in a comparison of incompatible types.
     #[error("{what} near byte {at}")]
     Semantic {
-        /// What is invalid.
         what: &'static str,
         /// Byte offset just after the operator's operands.
         at: usize,

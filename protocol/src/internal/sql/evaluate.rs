@@ -1,5 +1,4 @@
-//! Evaluates a selector (a consumer's SQL92 subscription) against a message's properties, with the conversions of
-//! RocketMQ 4.9.8. The logic is three-valued: `None` is SQL's unknown. Allocates nothing.
+//! Evaluates a selector against a message's properties, with the conversions of RocketMQ 4.9.8. Allocates nothing.
 
 use std::cmp::Ordering;
 
@@ -21,7 +20,7 @@ pub enum EvaluationError {
 
 type EvalResult<T> = Result<T, EvaluationError>;
 
-/// Evaluates `expression` as a condition. `lookup` returns the value of a message property by name.
+/// `lookup` returns the value of a message property by name.
 pub(super) fn evaluate<'p>(
     expression: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
@@ -31,7 +30,7 @@ pub(super) fn evaluate<'p>(
         // The constant NULL is unknown. The other cases of this arm cannot occur, because the parser does not accept
         // them as conditions.
         Expression::Constant(_) | Expression::Property(_) | Expression::Negate(_) => None,
-        // These occur only in filters on JSON bodies (`WhereExpression`), never in a selector.
+        // These occur only in where expressions.
         Expression::Field(_)
         | Expression::Elements { .. }
         | Expression::Call(..)
@@ -62,7 +61,6 @@ pub(super) fn evaluate<'p>(
             kind,
             negated,
         } => Some(search(within, needle, *kind, lookup)?.is_some_and(|found| found != *negated)),
-        // The last argument of `try_chain` is the operand value that short-circuits: false for AND, true for OR.
         Expression::And(operands) => {
             try_chain(operands.iter().map(|part| evaluate(part, lookup)), false)?
         }

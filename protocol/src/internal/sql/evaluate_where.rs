@@ -1,10 +1,7 @@
-//! Evaluates a where expression (a SQL filter on a message's JSON body and properties) against one message. Also
-//! records mismatches, values whose type does not fit the operation, so that tools can point out mistakes in the
-//! expression.
+//! Evaluates a where expression against one message. Also records mismatches, so that tools can point out mistakes in
+//! the expression.
 //!
-//! The expression's body paths, such as `$.items[*].price`, form a trie. A `PathId` is a node of it, with a `parent`
-//! and the `Step` from that parent: a member name, an array index, or the wildcard `[*]`. A *route* lists the nodes of
-//! a path from its first `[*]` to its end.
+//! A *route* lists the nodes of a path from its first `[*]` to its end.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -22,10 +19,8 @@ use super::value::Value;
 /// "steps" are unrelated to the `Step`s of a path.
 const WORK_PER_COMPARISON: usize = 10;
 
-/// `None` is SQL's unknown.
 type Truth = Option<bool>;
 
-/// One side of a comparison.
 #[derive(Clone, Copy)]
 struct Operand<'v> {
     expression: &'v Expression,
@@ -46,7 +41,6 @@ pub(super) struct Evaluation<'e, 'm> {
     pub(super) mismatches: RefCell<&'e mut MismatchCounter>,
 }
 
-/// Conditions.
 impl Evaluation<'_, '_> {
     /// Whether the condition is true. Unlike SQL's AND, this stops at an unknown operand, so that `TAGS = 'json' AND …`
     /// does not parse the body of a message without a tag.
@@ -58,8 +52,7 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// Evaluates a condition in SQL's three-valued logic. `chain(…, false)` is AND, and `chain(…, true)` is OR: the
-    /// flag is the value that short-circuits.
+    /// `chain(…, false)` is AND, and `chain(…, true)` is OR.
     fn truth(&self, condition: &Expression) -> Truth {
         match condition {
             Expression::Constant(Constant::Bool(value)) => Some(*value),
@@ -220,7 +213,6 @@ impl Evaluation<'_, '_> {
     }
 }
 
-/// Values.
 impl<'m> Evaluation<'_, 'm> {
     /// Evaluates an expression that has no `[*]`.
     fn operand<'v>(&'v self, expression: &'v Expression) -> Operand<'v> {
@@ -378,7 +370,6 @@ impl<'m> Evaluation<'_, 'm> {
         self.charge_scan(json).into_iter().flat_map(children)
     }
 
-    /// Charges one pass over `text` to the work limit, and returns `text`. `None` if the limit is exceeded.
     fn charge_scan<'t>(&self, text: &'t str) -> Option<&'t str> {
         self.charge_work(text.len()).map(|()| text)
     }
@@ -399,7 +390,6 @@ impl<'m> Evaluation<'_, 'm> {
     }
 }
 
-/// Recording of type mismatches. NULL never counts as a mismatch.
 impl Evaluation<'_, '_> {
     /// Records a mismatch for the operand that the expression's author more likely has to change.
     fn record_comparison_mismatch(&self, left: Operand<'_>, right: Operand<'_>) {
@@ -422,7 +412,7 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// Records that `operand` is not what was `expected`. Does nothing unless the operand is a path or a property.
+    /// Does nothing unless the operand is a path or a property. NULL never counts as a mismatch.
     fn record_mismatch(&self, operand: Operand<'_>, expected: Expected) {
         let subject = match operand.expression {
             Expression::Field(path) | Expression::Elements { path, .. } => {

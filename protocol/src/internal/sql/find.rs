@@ -1,6 +1,5 @@
-//! Looks up the properties that a selector (a SQL message filter) refers to in a message's encoded properties,
-//! `name 0x01 value 0x02 …`. This is most of a selector's cost, so each property is searched for on demand, without
-//! parsing the others.
+//! Looks up the properties that a selector refers to in a message's encoded properties, `name 0x01 value 0x02 …`. This
+//! is most of a selector's cost, so each property is searched for on demand, without parsing the others.
 
 use std::cell::OnceCell;
 
@@ -11,7 +10,6 @@ use memchr::memmem::Finder;
 /// The values of the first this many property names are cached while one message is evaluated.
 const MAX_CACHED: usize = 8;
 
-/// One property, ready to be searched for.
 #[derive(Debug, Clone)]
 struct PropertyFinder {
     name: Box<str>,
@@ -48,7 +46,6 @@ impl PropertyNames {
             .ok()
     }
 
-    /// Starts a lookup in the encoded properties of one message.
     pub(super) fn lookup_in<'t>(&self, text: &'t [u8]) -> PropertyLookup<'_, 't> {
         PropertyLookup {
             names: &self.0,
@@ -58,7 +55,6 @@ impl PropertyNames {
     }
 }
 
-/// Looks up and caches the property values of one message.
 pub(super) struct PropertyLookup<'n, 't> {
     names: &'n [PropertyFinder],
     text: &'t [u8],

@@ -7,11 +7,9 @@ use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// A consumer's SQL92 subscription, exactly as in RocketMQ. It refers only to message properties, and its numbers
-    /// are Java's `int`, `long` and `double`.
+    /// A selector, exactly as in RocketMQ. Its numbers are Java's `int`, `long` and `double`.
     Subscription,
-    /// mini-MQ's extension, used by `--where`. It may also refer to paths into a JSON body, and its numbers are exact
-    /// decimals.
+    /// A where expression. Its numbers are exact decimals.
     Where,
 }
 
@@ -151,7 +149,6 @@ impl<'t> Lexer<'t> {
         is_next
     }
 
-    /// The longest prefix of the remaining text whose characters satisfy `predicate`.
     fn peek_while(&self, predicate: impl Fn(char) -> bool) -> &'t str {
         self.rest().split(|c| !predicate(c)).next().unwrap_or("")
     }
@@ -191,7 +188,6 @@ impl<'t> Lexer<'t> {
             })
     }
 
-    /// Reads a path into the JSON body, such as `$.items[0].price`.
     fn path(&mut self) -> Result<Vec<Step>, SelectorError> {
         if self.dialect == Dialect::Subscription {
             return Err(SelectorError::Semantic {
@@ -307,7 +303,7 @@ fn is_name_part(c: char) -> bool {
     is_name_start(c) || c.is_ascii_digit()
 }
 
-/// Reads the keyword or name at the start of `rest`, and returns its token and length.
+/// Returns the token at the start of `rest`, and its length.
 fn word(rest: &str) -> (Token, usize) {
     let length = rest.find(|c: char| !is_name_part(c)).unwrap_or(rest.len());
     let name = &rest[..length];

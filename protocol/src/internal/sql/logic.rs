@@ -1,4 +1,4 @@
-//! SQL's three-valued AND and OR, in which `None` means unknown (NULL). Used to evaluate message filter expressions.
+//! SQL's three-valued AND and OR.
 
 use std::convert::Infallible;
 

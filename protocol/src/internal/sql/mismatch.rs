@@ -1,5 +1,4 @@
-//! Type mismatches in SQL message filters: a value in a message has a type that does not fit what the expression does
-//! with it. Each mismatch has a hint that says how to correct the expression.
+//! Type mismatches, each with a hint that says how to correct the expression.
 //!
 //! A hint never quotes message content or the expression's constants. Hints appear in metrics and health reports, whose
 //! readers may have no permission to see those.
@@ -9,7 +8,7 @@ use super::parser::Function;
 use super::paths::{PathId, Paths, Step};
 use super::value::Value;
 
-/// What has the wrong type: a path into the message's JSON body, such as `$.total`, or a message property.
+/// What has the wrong type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
     Path(PathId),
@@ -76,7 +75,7 @@ pub(super) struct Mismatch {
 }
 
 impl Mismatch {
-    /// Suggests how to correct the expression. `path` is the subject as the expression writes it.
+    /// `path` is the subject as the expression writes it.
     pub(super) fn hint(self, path: &str, paths: &Paths) -> String {
         use Expected::{ArgumentOf, ComparableWith, ParentOf, Searchable};
         use Type::{Array, Boolean, Number, NumericText, Object, Text};

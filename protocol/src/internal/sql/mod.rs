@@ -2,12 +2,12 @@
 //! subscription: it tests message properties as RocketMQ's broker does (`SelectorParser` of RocketMQ 4.9.8). A
 //! [`WhereExpression`] can also test fields of a JSON body, and compares numbers without rounding.
 //!
-//! - `lexer` and `parser` turn the text into a checked expression tree.
-//! - `evaluate` runs a selector, and `evaluate_where` runs a where expression.
-//! - `find` looks up message properties, and `body` extracts the values at the JSON `paths`.
-//! - `number` parses numbers as Java does, and `decimal` parses them without rounding.
-//! - `mismatch` describes a value of the wrong type, `counter` counts such mismatches, and `report` is their wire
-//!   format.
+//! Terms of these modules:
+//! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
+//!   of an array. A *reference* is a path or a property's name.
+//! - A *mismatch* is a value whose type does not fit what the expression does with it: the filter is `$.price > 100`,
+//!   but the message's price is a text.
+//! - The logic is three-valued, and `None` is SQL's unknown.
 
 use crate::properties::Properties;
 
@@ -42,7 +42,6 @@ pub fn compiled_bytes(text: &str) -> usize {
     text.len().min(MAX_LENGTH) * 32
 }
 
-/// A compiled selector.
 #[derive(Debug, Clone)]
 pub struct Selector {
     root: parser::Expression,
@@ -72,7 +71,6 @@ impl Selector {
         })
     }
 
-    /// Evaluates against properties: `Some(true)`, `Some(false)`, `None` for SQL's unknown.
     /// `lookup` is asked for a property each time the selector names it.
     pub fn evaluate<'p>(
         &self,

@@ -54,7 +54,6 @@ pub(super) fn parse_long(text: &str) -> Option<i64> {
     })
 }
 
-/// A 32-bit decimal.
 pub(super) fn parse_int(text: &str) -> Option<i32> {
     parse_long(text).and_then(|n| i32::try_from(n).ok())
 }

@@ -1,9 +1,7 @@
 //! A recursive-descent parser for SQL message filters, with the grammar and compile-time checks of `SelectorParser` in
 //! RocketMQ 4.9.8, plus CONTAINS, STARTSWITH and ENDSWITH from 5.x.
 //!
-//! It parses two dialects. A *selector* (`Dialect::Subscription`) is a consumer's filter on message properties.
-//! A *where expression* (`Dialect::Where`) can also have *paths* into a JSON body. A chain of ANDs or ORs becomes one
-//! flat node, so that a long expression does not nest.
+//! A chain of ANDs or ORs becomes one flat node, so that a long expression does not nest.
 //!
 //! Each precedence level is a method of `Parser`. From the loosest: `or`, `and`, `equality` (`=`, `<>`, IS NULL),
 //! `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods for syntax that only where
@@ -81,7 +79,6 @@ pub(super) enum Function {
     CastToText,
 }
 
-/// Where a substring must occur in a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SearchKind {
     Anywhere,
@@ -134,10 +131,10 @@ pub(super) enum Expression {
     And(Vec<Expression>),
     Or(Vec<Expression>),
     // The remaining variants occur only in where expressions.
-    /// A path into the JSON body without `[*]`, such as `$.order.total`.
+    /// A path without `[*]`.
     Field(PathId),
-    /// A path with the wildcard `[*]`. `route` lists the path's prefixes from the first `[*]` on: for
-    /// `$.items[*].price`, these are `$.items[*]` and `$.items[*].price`.
+    /// A path with `[*]`. `route` lists the path's prefixes from the first `[*]` on: for `$.items[*].price`, these are
+    /// `$.items[*]` and `$.items[*].price`.
     Elements {
         path: PathId,
         route: Vec<PathId>,
@@ -164,7 +161,6 @@ pub(super) enum Expression {
 }
 
 impl Expression {
-    /// Calls `each` with this expression and all its parts.
     fn visit(&self, each: &mut impl FnMut(&Self)) {
         each(self);
         let (first, others): (Option<&Self>, &[Self]) = match self {
@@ -277,7 +273,6 @@ impl Node {
     }
 }
 
-/// A whole expression, with the paths that its fields refer to.
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
     pub(super) root: Expression,
@@ -463,7 +458,6 @@ impl Parser<'_> {
         SelectorError::Semantic { what, at: self.at }
     }
 
-    /// Enters one more level of parentheses or unary operators.
     fn enter_nesting(&mut self) -> Result<(), SelectorError> {
         self.nesting += 1;
         if self.nesting > MAX_DEPTH {
@@ -473,7 +467,6 @@ impl Parser<'_> {
         }
     }
 
-    /// Makes a node one level deeper than its deepest child, within the depth limit.
     fn node(&self, expression: Expression, child_depth: usize) -> Parsed {
         if child_depth >= MAX_DEPTH {
             return Err(SelectorError::TooDeep(self.at));
@@ -747,7 +740,7 @@ impl Parser<'_> {
         found.map(|(_, kind)| *kind)
     }
 
-    /// Parses CONTAINS, STARTSWITH or ENDSWITH and the text to search for. The current token is the operator.
+    /// The current token is the operator.
     fn search(&mut self, within: Node, kind: SearchKind, negated: bool) -> Parsed {
         self.check_searchable(&within)?;
         self.advance()?;
@@ -868,7 +861,7 @@ impl Parser<'_> {
     }
 }
 
-/// Whether `left` is greater than `right`. `None` if they cannot be compared.
+/// `None` if the two cannot be compared.
 fn is_above(left: &Constant, right: &Constant, dialect: Dialect) -> Option<bool> {
     Some(match (left, right) {
         (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => left > right,

@@ -1,9 +1,7 @@
-//! The JSON paths of a SQL message filter, such as `$.items[0].price`, merged into a trie so that one pass over a
-//! message's body finds them all.
+//! The paths of a where expression, merged into a trie so that one pass over a message's body finds them all.
 
 use std::fmt;
 
-/// One step into a JSON value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
     Member(String),
@@ -112,7 +110,6 @@ impl Paths {
         format!("${}", String::from_iter(steps.map(Step::to_string)))
     }
 
-    /// Returns the child of `parent` for `step`, creating it if necessary.
     fn add_step(&mut self, parent: PathId, step: &Step) -> PathId {
         let new_id = self.nodes.len();
         let node = &mut self.nodes[parent];

@@ -1,6 +1,6 @@
-//! The report on a SQL filter's mismatches: values of the wrong type, and properties that no message has. Both suggest
-//! a mistake in the expression. Mismatches with the same path, type and hint are counted as one *kind*. Filter servers
-//! send the report to brokers, and brokers to admin tools.
+//! The report on a where expression's mismatches, and on the properties that no message has. Mismatches with the same
+//! path, type and hint are counted as one *kind*. Filter servers send the report to brokers, and brokers to admin
+//! tools.
 
 use std::cmp::Reverse;
 
@@ -15,15 +15,13 @@ const MAX_TEXT_BYTES: usize = 240;
 const MISSING: &str = "missing";
 
 body! {
-    /// How often one kind of mismatch has occurred.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct MismatchCount: Standard {
         /// How to correct the expression.
         hint: String = "hint";
-        /// The number of messages.
         messages: i64 = "messages";
-        /// A path into the JSON body, such as `$.price`, or a property's name.
+        /// A path or a property's name.
         path: String = "path";
         /// The type that was found: `text`, `number`, `boolean`, `array`, `object` or `missing`.
         found: String = "type";
@@ -47,7 +45,6 @@ impl MismatchCount {
         }
     }
 
-    /// Whether this is a property that no message has.
     pub fn is_missing_property(&self) -> bool {
         self.found == MISSING
     }
@@ -70,7 +67,6 @@ impl MismatchCount {
 }
 
 body! {
-    /// The mismatches of one expression.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct MismatchReport: Standard {
@@ -84,8 +80,7 @@ body! {
 }
 
 impl MismatchReport {
-    /// The header field that carries the report as JSON, when a filter server answers a broker's request to filter a
-    /// batch (`JUDGE_MESSAGES`).
+    /// The header field that carries the report as JSON, in the answer to `JUDGE_MESSAGES`.
     pub const FIELD: &str = "mismatches";
 
     /// Merges in a report that covers other messages.

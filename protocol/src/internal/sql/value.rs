@@ -1,6 +1,4 @@
-//! The runtime values of SQL message filters, and their comparisons. There are two dialects. A *subscription* is
-//! RocketMQ's SQL92 filter on message properties. A *where expression* is mini-MQ's extension, which can also read a
-//! JSON body.
+//! The runtime values of SQL expressions, and their comparisons.
 
 use std::cmp::Ordering;
 
@@ -11,7 +9,7 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
-    /// A 64-bit integer. In a where expression, only the function `LENGTH` produces one.
+    /// In a where expression, only the function `LENGTH` produces one.
     Long(i64),
     // `Int` and `Double` occur only in subscriptions, which use Java's number types.
     Int(i32),

@@ -1,5 +1,5 @@
-//! Where expressions: SQL filters over a message's JSON body and properties, such as `$.total > 100`. An operator
-//! attaches one to a consumer group and topic, and a filter server (a process beside the broker) evaluates it.
+//! Compiles and runs where expressions, such as `$.total > 100`. An operator attaches one to a consumer group and
+//! topic, and a filter server evaluates it.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -21,7 +21,6 @@ pub const MAX_WHERE_LENGTH: usize = 4000;
 /// The default limit on a message body after decompression, in bytes. A filter server's `maxMessageSize` overrides it.
 pub const DEFAULT_MAX_BODY: usize = 4 << 20;
 
-/// A compiled where expression.
 #[derive(Debug, Clone)]
 pub struct WhereExpression {
     text: String,
@@ -60,7 +59,6 @@ impl WhereExpression {
         })
     }
 
-    /// The source text.
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -1,9 +1,5 @@
-//! The part of the SQL parser for *where expressions*, which filter on a message's JSON body. They extend RocketMQ's
-//! SQL92 selectors with CAST, LENGTH, LIKE, and more general forms of IN and BETWEEN. These extra keywords are not
-//! reserved, so properties can have such names.
-//!
-//! A *path* names a field of the body; the wildcard `[*]` in a path stands for every element of an array. A *reference*
-//! is a path or a property name. A `Node` is an expression with the depth of its tree, which is limited.
+//! The syntax that only where expressions have: CAST, LENGTH, LIKE, and more general forms of IN and BETWEEN. These
+//! keywords are not reserved, so properties can have such names.
 
 use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
 
@@ -29,15 +25,13 @@ impl Parser<'_> {
         Ok(is_next)
     }
 
-    /// Refuses a comparison with the wildcard `[*]` on both sides, or of a function's result with a value of another
-    /// type.
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
         // With a wildcard on both sides, every pair of elements would have to be compared, which takes quadratic time.
         if left.has_wildcard() && right.has_wildcard() {
             return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
-        // A reference (a path or a property) can have any type, depending on the message.
+        // A reference can have any type, depending on the message.
         let may_be_comparable = left.is_reference()
             || right.is_reference()
             || left.is_text() && right.is_text()
@@ -50,7 +44,6 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Refuses a numeric function result as the operand of a text search such as CONTAINS.
     pub(super) fn check_searchable(&self, operand: &Node) -> Result<(), SelectorError> {
         if operand.expression.is_call() && operand.expression.is_number() {
             return Err(self.semantic_error("only a text can be searched, not a number"));
@@ -105,7 +98,6 @@ impl Parser<'_> {
         let mut child_depth = left.depth;
         self.enter_nesting()?;
         while values.is_empty() || self.take(&Token::Symbol(","))? {
-            // Parse each item as if it were the right side of `left = item`.
             let value = self.equal_operand(&left)?;
             if value.expression.has_wildcard() {
                 return Err(
