@@ -1,5 +1,5 @@
-//! The public address of a proxy's gateway, set by `--advertise` or the key `remotingAccessAddr`. The gateway relays
-//! RocketMQ's TCP protocol ("remoting") to the brokers, and puts this address into the topic routes that it returns.
+//! The public address of a proxy's gateway, set by `--advertise` or the key `remotingAccessAddr`. The gateway puts this
+//! address into the topic routes that it returns.
 
 use std::net::SocketAddr;
 
@@ -30,14 +30,12 @@ impl std::str::FromStr for AccessAddress {
     }
 }
 
-// Makes the type usable as a configuration value. `Reading` says whether a value is parsed at startup or in a run-time
-// update, which makes no difference here.
 impl Value for AccessAddress {
     const EXPECTED: &'static str = "the one HOST:PORT that clients dial, as in mq.example.com:8081";
 
     fn parse(text: &str, _: Reading) -> Result<Self, String> {
         let text = text.trim();
-        // Accept exactly one `HOST:PORT`, but no wildcard such as `0.0.0.0`, which clients cannot dial.
+        // Clients cannot dial a wildcard such as `0.0.0.0`.
         let is_address = text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || ".-_:[]".contains(c))

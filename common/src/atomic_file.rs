@@ -157,7 +157,7 @@ fn read_main_or_backup<V, E: fmt::Display>(
     }
 }
 
-/// Performs the steps in the module's description. `new_mode` applies only if the file does not exist yet.
+/// `new_mode` applies only if the file does not exist yet.
 fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileError> {
     let target = match fs::symlink_metadata(path) {
         Ok(meta) if meta.is_symlink() => {
@@ -223,7 +223,7 @@ fn write_in_place(path: &Path, content: &[u8]) -> Result<(), AtomicFileError> {
     written.map_err(io_error("write", path))
 }
 
-/// Creates, writes and syncs the file. With `exact_mode`, the umask does not reduce `mode`.
+/// With `exact_mode`, the umask does not reduce `mode`.
 fn write_temporary(
     path: &Path,
     content: &[u8],
@@ -316,7 +316,6 @@ mod tests {
         (folder, path)
     }
 
-    /// A parser that accepts content which starts with `{` and ends with `}`.
     fn whole(content: &[u8]) -> Result<String, String> {
         let text = String::from_utf8_lossy(content).into_owned();
         if text.starts_with('{') && text.ends_with('}') {

@@ -4,8 +4,7 @@
 #[cfg(feature = "http")]
 pub use crate::http::HttpAcceptor as Entrance;
 
-/// The former names of [`crate::internal::UnidentifiedConnections`], which limits the connections that have not sent a
-/// request yet, and of its eviction token.
+/// The former names of [`crate::internal::UnidentifiedConnections`] and of its eviction token.
 pub mod strangers {
     pub use crate::unidentified::{
         EvictionToken as Stranger, UnidentifiedConnections as Strangers,

@@ -1,8 +1,5 @@
 //! Configuration keys and command-line options of the gRPC proxy. They are in this shared crate because a broker can
 //! run an embedded proxy, and accepts them too.
-//!
-//! *SDK clients* use the gRPC protocol of RocketMQ 5. *Classic* clients use RocketMQ's older TCP protocol, which the
-//! proxy's *gateway* relays on the same port. *Balancers* are load balancers in front of the proxy.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -18,7 +18,6 @@ const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 /// How much of a refused request is still read. Browsers show the answer only after they have sent everything.
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
-/// Time for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request.
@@ -152,7 +151,6 @@ impl From<Response> for Reply {
 #[derive(Default)]
 pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
-    /// The connections that have not sent a request yet. When there are too many, the oldest is evicted.
     awaiting_request: UnidentifiedConnections,
 }
 

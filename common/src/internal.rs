@@ -1,5 +1,5 @@
-//! Utilities that this crate exports only for mini-MQ's other crates: re-exports from private modules, and two disk I/O
-//! helpers. They are not part of the stable API, and may change in any release.
+//! Utilities that this crate exports only for mini-MQ's other crates. They are not part of the stable API, and may
+//! change in any release.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

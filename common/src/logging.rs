@@ -125,8 +125,8 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     dropped: ErrorCounter,
-    /// Repeated log lines are suppressed and counted. Dropping this guard logs the remaining counts. It is declared
-    /// before `_worker`, so that the writer thread still runs then.
+    /// Dropping this guard logs the remaining counts of repeated lines. It is declared before `_worker`, so that the
+    /// writer thread still runs then.
     _final_counts: Option<repeats::FinalCounts>,
     _worker: WorkerGuard,
 }
@@ -156,7 +156,6 @@ fn build_filter(level: &LogFilter) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!("openraft=off,audit=info,{}", level.0))
 }
 
-/// The filter of the process's log output.
 static GLOBAL_FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Changes the level of this process's log output, if [`init`] has started it.

@@ -1,6 +1,4 @@
 //! What all server programs share: options, configuration, the first log lines, and the exit status.
-//!
-//! A *key* is a configuration setting. Surplus positional arguments (`words`) are ignored with a warning.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;

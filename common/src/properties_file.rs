@@ -180,7 +180,7 @@ impl PropertiesFile {
         self.lines.push(entry);
     }
 
-    /// Builds an entry line. `raw` is the text before the value.
+    /// `raw` is the text before the value.
     fn new_entry_line(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
         let prefix_len = Some(raw.len());
         escape_into(&mut raw, value, true);
@@ -213,7 +213,6 @@ pub fn append_pair(out: &mut String, key: &str, value: &str) {
     out.push('\n');
 }
 
-/// `key=`, escaped.
 fn escaped_key_prefix(key: &str, ascii_only: bool) -> String {
     let mut out = String::with_capacity(key.len());
     for c in key.chars() {
@@ -306,7 +305,6 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
             lines.push(Line::Other(first_raw.to_owned()));
             continue;
         }
-        // Join this line and its continuation lines into one logical line.
         let indent = content.len() - trimmed.len();
         let mut raw = first_raw.to_owned();
         let mut logical = trimmed.to_owned();

@@ -17,7 +17,6 @@ use std::time::Duration;
 use memmap2::MmapRaw;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The memory size that is assumed if the system does not report one.
 const DEFAULT_TOTAL_MEMORY: u64 = 8 << 30;
 
 /// Whether the portable fallbacks are in use.
@@ -38,7 +37,6 @@ macro_rules! on_linux {
     };
 }
 
-/// Maps success to `Ok(true)`, and "not supported" to `Ok(false)`.
 #[cfg(target_os = "linux")]
 fn was_supported(result: rustix::io::Result<()>) -> io::Result<bool> {
     match result {

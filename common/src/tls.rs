@@ -1,8 +1,5 @@
 //! The configuration keys for a server's outgoing TLS connections, the validation of all its `tls.` keys, and a health
 //! check for an expired certificate.
-//!
-//! `config!` declares each key as `field: Type = default, "key name"`; `secret` hides the value in listings. A
-//! `Section` is a struct of such keys, and a *role* is a kind of server, such as broker or name server.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -30,7 +27,6 @@ crate::config! {
 /// Returns a function that looks up the value of a `tls.` key in this configuration.
 pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> {
     let mut values = HashMap::new();
-    // `show` visits each key with its value as text.
     keys.show(&mut |key, value| {
         if key.name.starts_with("tls.") {
             values.extend(value.map(|value| (key.name, value)));

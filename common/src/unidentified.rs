@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of unidentified connections on one port.
 const MAX_UNIDENTIFIED: usize = 64;
 
 /// A connection holds this token until it has identified itself, and must close if the token is cancelled.

@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-/// The byte order mark that Windows programs put before UTF-8.
 const BYTE_ORDER_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 /// Limit of UTF-16 input in [`reader`], which converts all of it at once.
 const MAX_UTF_16_BYTES: u64 = 256 << 20;

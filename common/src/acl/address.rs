@@ -1,5 +1,5 @@
-//! Parses and matches white lists of client IP addresses. A white-listed client needs no signature. All forms that the
-//! ACL file `plain_acl.yml` allows are supported (see `PlainPermissionManager` of RocketMQ 4.9.8).
+//! Parses and matches white lists of client IP addresses. All forms that the ACL file `plain_acl.yml` allows are
+//! supported (see `PlainPermissionManager` of RocketMQ 4.9.8).
 //!
 //! An entry is an address, a comma-separated list, `10.0.0.{1,2}`, or a pattern in which a *part* (an IPv4 octet or an
 //! IPv6 group) is `*` or a range such as `1-20`. Two things deliberately differ from 4.9.8:
@@ -94,7 +94,7 @@ impl AddressList {
         }
     }
 
-    /// Expands `10.0.0.{1,2}` or a comma-separated list, and adds each item. Returns `None` if the entry is invalid.
+    /// Returns `None` if the entry is invalid.
     fn expand_and_add(&mut self, entry: &str) -> Option<()> {
         if let Some(inside) = entry.strip_suffix('}') {
             let (head, parts) = inside.split_once('{')?;

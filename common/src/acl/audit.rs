@@ -22,9 +22,8 @@ use crate::properties_file::PropertiesFile;
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
 const MAX_IDENTICAL_LINES: u64 = 10;
 const MAX_LINES_PER_WINDOW: usize = 1_000;
-/// Longer names and field values are truncated in the log.
+/// Longer names, field values and texts are truncated in the log.
 const MAX_FIELD_CHARS: usize = 300;
-/// The same limit for reasons, results and descriptions.
 const MAX_TEXT_CHARS: usize = 4_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +35,7 @@ struct Refusal {
 }
 
 impl Refusal {
-    /// Logs the refusal. For a summary line, `repeated` is the number of identical lines that were suppressed.
+    /// For a summary line, `repeated` is the number of identical lines that were suppressed.
     fn write(&self, repeated: Option<u64>) {
         let Self {
             user,
@@ -48,7 +47,7 @@ impl Refusal {
     }
 }
 
-/// The refusals of one rate-limit window. Dropping the window logs how many lines were suppressed.
+/// Dropping the window logs how many lines were suppressed.
 struct RefusalWindow {
     started_at: Instant,
     counts: BTreeMap<Refusal, u64>,
@@ -70,7 +69,6 @@ impl Drop for RefusalWindow {
     }
 }
 
-/// Writes the lines for refusals.
 #[derive(Default)]
 pub(super) struct RefusalLog(Mutex<Option<RefusalWindow>>);
 

@@ -1,12 +1,10 @@
-//! Converts between ACL users and entries of the catalog, the cluster-wide metadata that the name servers keep. A
-//! catalog has an id, and a *revision* that rises with each change. Each entry carries the revision of its last change.
+//! Converts between users and entries of the catalog.
 //!
 //! To change users, a master reads them with `CatalogUsers::of`, modifies a copy, and turns the difference into catalog
 //! edits with `add_edits`.
 //!
-//! Brokers also save the users in a local file, `users.json`, along with their `origin`: the catalog's version and a
-//! digest of the users. If the digest no longer matches, an operator has edited the file, and `take_edited_passwords`
-//! carries the edited passwords over.
+//! The users' `origin` is the catalog's version and a digest of the users. If the digest no longer matches, an operator
+//! has edited `users.json`, and `take_edited_passwords` carries the edited passwords over.
 
 use std::collections::BTreeMap;
 
@@ -63,9 +61,9 @@ impl CatalogUsers {
         }
     }
 
-    /// The Super users (administrators) that a name server accepts, merged from the catalogs of all clusters. A user
-    /// whose password differs between catalogs is left out. So is `except`, the account with which the name servers
-    /// sign their requests to each other, which a catalog must not override.
+    /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
+    /// differs between catalogs is left out. So is `except`, the account with which the name servers sign their
+    /// requests to each other, which a catalog must not override.
     pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
@@ -96,7 +94,7 @@ fn unreadable_user_message(name: &str) -> String {
 }
 
 impl User {
-    /// Decodes a user. Returns `None` if the entry is malformed, has no password, or has an invalid policy.
+    /// Returns `None` if the entry is malformed, has no password, or has an invalid policy.
     fn from_entry(entry: &Entry) -> Option<Self> {
         let value: UserEntry = entry
             .decode()
@@ -175,7 +173,6 @@ impl Users {
 
     /// Whether `self` has an operator-created user (not one created at startup) that `other` lacks.
     pub fn has_created_users_beyond(&self, other: &Self) -> bool {
-        // `migrated` holds the names of the users that were created at startup.
         self.by_name
             .keys()
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
@@ -185,7 +182,6 @@ impl Users {
     /// `file`. Skips users that the catalog has changed since the file was written, because the file may hold their old
     /// password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
-        // There is nothing to copy unless the file was written from this catalog and edited afterwards.
         let Some(file_revision) = file
             .revision_in(&catalog.version.id)
             .filter(|_| file.are_edited())

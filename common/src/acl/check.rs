@@ -1,9 +1,5 @@
 //! Authenticates and authorizes requests: who is the sender, and does that account have the required rights?
 //!
-//! An account is either a *plain* account of `plain_acl.yml` (RocketMQ 4), which has PUB and SUB permissions, or
-//! a *user* of ACL 2.0, which has policies. What a request requires is stated as a `Right`, which covers both kinds, or
-//! as a `Need`, which names only a plain permission.
-//!
 //! There are three ways to check a request, which all end in `evaluate`:
 //!
 //! - `identify` verifies the signature once, and returns a `Caller`. `require` and `allows` then check that caller's
@@ -11,8 +7,8 @@
 //! - `authorize` does both in one step, without allocating. It is the broker's fast path for sends.
 //! - `check` also does both, but takes `Need`s and words its errors as for a plain account. The name server uses it.
 //!
-//! A request arrives directly, from a *proxy* on behalf of a gRPC SDK client (the `_sdk` methods), or from a *gateway*
-//! that relays the connection of a client of RocketMQ's remoting protocol (the `_via` methods).
+//! A request arrives directly, from a proxy on behalf of an SDK client (the `_sdk` methods), or through a gateway (the
+//! `_via` methods).
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -45,7 +41,7 @@ pub(super) struct RequestOrigin {
     pub(super) peer: IpAddr,
     /// The address of the SDK client, if the peer claims to be its proxy.
     sdk_client: Option<IpAddr>,
-    /// The address of the remoting client, if the peer claims to be its gateway.
+    /// The address of the classic client, if the peer claims to be its gateway.
     gateway_client: Option<IpAddr>,
 }
 
@@ -130,7 +126,6 @@ impl Denied {
     }
 }
 
-/// Why a check has failed.
 #[derive(Clone, Copy)]
 enum CheckFailure<'a> {
     NoAccessKey,
@@ -142,7 +137,6 @@ enum CheckFailure<'a> {
 }
 
 impl CheckFailure<'_> {
-    /// The error for a plain account, worded as in RocketMQ 4.9.8.
     fn to_plain_error(self, name: &str, code: i32) -> AclError {
         let access_key = truncate_name(name);
         match self {
@@ -163,7 +157,6 @@ impl CheckFailure<'_> {
         }
     }
 
-    /// The error text for a user of ACL 2.0.
     fn to_user_error_text(self, name: &str, code: i32) -> String {
         match self {
             Self::Disabled => format!("User:{name} is disabled"),
@@ -254,8 +247,6 @@ fn is_signed_by(caller: &SdkCaller<'_>, account: &Account) -> bool {
     )
 }
 
-/// Converts a `Need`, which is stated as a plain account's permission, into a `Right`, which covers both kinds of
-/// accounts.
 fn right_of(need: Need<'_>) -> Right<'_> {
     Right {
         target: match need.resource {
@@ -480,8 +471,6 @@ impl AccessControl {
             None if name.trim().is_empty() => Err(CheckFailure::NoAccessKey),
             None => Err(CheckFailure::UnknownAccount),
         };
-        // If the configuration exempts this request code from authentication, treat the request as correctly signed.
-        // Otherwise verify its signature.
         let settings = &self.user_settings;
         if settings
             .without_authentication
@@ -493,7 +482,6 @@ impl AccessControl {
         } else if !is_signed(account?) {
             return Err(CheckFailure::WrongSignature);
         }
-        // The configuration exempts this request code from authorization.
         if settings
             .without_authorization
             .contains(origin.code, is_from_sdk)
@@ -517,16 +505,14 @@ impl AccessControl {
         Ok(Pass::Signed)
     }
 
-    /// Finds the rule that grants or refuses `right` to `account`. `addresses` are the possible addresses of the
-    /// client.
+    /// `addresses` are the possible addresses of the client.
     pub(super) fn deciding_rule<'a>(
         &'a self,
         account: &'a Account,
         right: Right<'a>,
         addresses: &[IpAddr],
     ) -> DecidingRule<'a> {
-        // First the cases that need no policy. `account.plain` is `None` for a user of ACL 2.0, and `right.plain` is
-        // what a plain account must have.
+        // First the cases that need no policy. `account.plain` is `None` for a user.
         let actions = match (&account.plain, right.plain) {
             (None, _) | (Some(_), PlainRequirement::Admin) if account.admin => {
                 return DecidingRule::Admin;
@@ -706,7 +692,6 @@ impl ViaGateway for AccessControl {
     {
         let (name, is_signed) = request.credentials();
         let origin = request.origin(gateway_client);
-        // An admin-only request code adds `Right::ADMIN` to the required rights.
         let admin_right = self
             .admin_codes
             .binary_search(&request.code)

@@ -1,5 +1,5 @@
-//! One entry of an ACL policy, which allows or denies actions on a resource pattern, optionally only for some client
-//! addresses. Also converts entries from and to their wire form (`PolicyEntry` of RocketMQ 5.5).
+//! One entry of a policy, which may be limited to some client addresses, and its wire form (`PolicyEntry` of RocketMQ
+//! 5.5).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,7 +12,6 @@ use super::right::Actions;
 
 const MAX_NETWORKS: usize = 256;
 
-/// The type of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ResourceKind {
     Topic,
@@ -22,7 +21,6 @@ pub(super) enum ResourceKind {
     Namespace,
 }
 
-/// The resources that an entry covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResourcePattern {
     /// `None` covers every type.
@@ -65,7 +63,6 @@ pub(super) fn parse_keyword<T: Copy>(
     })
 }
 
-/// The keyword for `value` in `known`: the inverse of `parse_keyword`.
 pub(super) fn keyword_of<T: PartialEq>(value: &T, known: &[(T, &'static str)]) -> &'static str {
     let found = known.iter().find(|(other, _)| other == value);
     found.map_or("", |(_, name)| name)

@@ -1,5 +1,5 @@
 //! The server side of `mqadmin aclCheck`: reports whether an account may perform an action, and which rule decides
-//! that. A "plain" account is one of `plain_acl.yml`, as opposed to a user of ACL 2.0.
+//! that.
 
 use std::net::IpAddr;
 
@@ -94,7 +94,6 @@ impl AccessControl {
                 ));
             }
         };
-        // Plain accounts know only PUB, SUB and admin, so map the action to one of these.
         let plain = match (target, actions) {
             (Target::Cluster, _) => PlainRequirement::Admin,
             (_, Actions::PUB) => PlainRequirement::Permission(Permission::PUB),

@@ -41,7 +41,6 @@ pub struct DataVersion {
     pub counter: i64,
 }
 
-/// An account as it is written in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct RawAccount {
@@ -69,7 +68,7 @@ impl RawAccount {
     }
 }
 
-/// The content of a whole ACL file, before validation.
+/// The content of a file, before validation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct RawAclFile {
@@ -79,7 +78,7 @@ pub(super) struct RawAclFile {
 }
 
 impl RawAclFile {
-    /// Reads a file. `None`: it is empty or has only comments.
+    /// `None` if the file is empty or has only comments.
     pub(super) fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
         // Scalars are read as text, so that a numeric secret keeps its spelling.
         serde_yaml_ng::from_slice::<Option<Self>>(bytes).map_err(|error| {
@@ -178,7 +177,6 @@ impl EditableAclFile {
         Ok(document)
     }
 
-    /// Changes or adds an account.
     pub(super) fn put_account(&mut self, update: &AccountUpdate) {
         let Some(accounts) = self.accounts_or_insert() else {
             return;
@@ -220,7 +218,6 @@ impl EditableAclFile {
         }
     }
 
-    /// Removes an account.
     pub(super) fn remove_account(&mut self, access_key: &str) {
         if let Some(accounts) = self.accounts_or_insert() {
             accounts.retain(|account| !has_access_key(account, access_key));
@@ -250,7 +247,6 @@ impl EditableAclFile {
             .map_err(|error| error.to_string())
     }
 
-    /// The list of accounts. Adds an empty one if there is none.
     fn accounts_or_insert(&mut self) -> Option<&mut Vec<Value>> {
         let entry = self.root.entry(ACCOUNTS.into()).or_insert(Value::Null);
         if !entry.is_sequence() {

@@ -116,7 +116,6 @@ impl FileStamp {
 }
 
 impl AccountFiles {
-    /// Creates the default file if it is missing.
     pub(super) fn create(default_file: &Path) -> Result<(), AclFileError> {
         if !default_file.exists() {
             tracing::warn!(
@@ -169,7 +168,7 @@ impl AccountFiles {
             }
         };
         self.last_error = None;
-        // Reread each file whose stamp differs. A file that cannot be used keeps its last valid content.
+        // A file that cannot be used keeps its last valid content.
         let mut updated_files = Vec::with_capacity(paths.len());
         let mut kept_old_rules = false;
         for path in paths {
@@ -239,7 +238,6 @@ impl AccountFiles {
         }
     }
 
-    /// The error that the last check found.
     pub(super) fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
     }

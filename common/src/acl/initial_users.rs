@@ -1,6 +1,5 @@
-//! Creates the initial ACL 2.0 users at broker startup: the Super users (administrators) named in the configuration,
-//! and accounts migrated from `plain_acl.yml`. Each name is recorded in `Users::migrated`, so that a restart does not
-//! recreate a deleted user.
+//! Creates the initial users at broker startup: the Super users named in the configuration, and accounts migrated from
+//! `plain_acl.yml`. Each name is recorded in `Users::migrated`, so that a restart does not recreate a deleted user.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -126,11 +125,9 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
         );
     }
     for (name, account) in &rules.accounts {
-        // `plain` has the account's permissions from `plain_acl.yml`.
         let Some(permissions) = &account.plain else {
             continue;
         };
-        // Skip an account that was migrated before, or whose name a user already has.
         if !users.migrated.insert(name.to_string()) || users.by_name.contains_key(&**name) {
             continue;
         }

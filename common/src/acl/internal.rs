@@ -1,5 +1,5 @@
-//! Re-exports the parts of access control that other mini-MQ crates need: users and their files, the rights that each
-//! request requires, permission checks and auditing. This is not public API, and may change in any release.
+//! Re-exports the parts of access control that other mini-MQ crates need. This is not public API, and may change in any
+//! release.
 
 pub use super::audit::{AuditedChange, audit_change_via};
 pub use super::catalog::CatalogUsers;

@@ -1,7 +1,6 @@
 //! The access levels that a request can require on a topic, a group or the cluster.
 //!
-//! RocketMQ has two access control systems, and each level maps to both: to *actions* that a user's policies must allow
-//! (ACL 2.0), and to a *permission* of a "plain" account in the older `plain_acl.yml`.
+//! Each level maps to the actions that a user needs, and to the permission that a plain account needs.
 
 use minimq_protocol::name;
 

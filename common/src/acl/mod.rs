@@ -1,13 +1,16 @@
 //! Access control for the broker, the name server and the filter server. Each server passes in the rights that a
-//! request needs. There are two kinds of accounts: the "plain" accounts of `plain_acl.yml` (`PlainPermissionManager` of
-//! RocketMQ 4.9.8), and the users of ACL 2.0 in `users.json`.
+//! request needs, and [`AccessControl`] checks them. There are two kinds of accounts:
 //!
-//! * [`AccessControl`] holds the active rules. The module `check` checks requests, and `audit` logs refusals and
-//!   changes.
-//! * `policy` evaluates policies. `plain` translates a plain account into policies.
-//! * [`needs_of`] and [`Need`] describe what a request requires, and [`Permission`] what an account has.
-//! * The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to
-//!   3008).
+//! - A *plain* account is one of `plain_acl.yml` (`PlainPermissionManager` of RocketMQ 4.9.8). It has the *permissions*
+//!   PUB and SUB on topics and groups, or is an admin. A client whose address is in a *white list* needs no signature.
+//! - A *user* of ACL 2.0 (RocketMQ 5.x) is kept in `users.json`, and is an administrator if it is a *Super* user. It
+//!   has two *policies*, Custom and Default, whose *entries* allow or deny *actions* on a resource. A *subject* names a
+//!   user as `User:NAME`.
+//!
+//! A `Right` states what a request requires in the terms of both kinds. A [`Need`] names only a plain account's
+//! [`Permission`].
+//!
+//! The files are read at startup, polled for changes, and edited by admin requests (codes 50, 51, 53 and 3001 to 3008).
 //!
 //! Deliberate differences from RocketMQ 4.9.8:
 //!
@@ -186,7 +189,7 @@ struct RuleSources {
     plain_rules: Rules,
     user_file: Option<UserFile>,
     /// Users that no request to this server can change: the accounts with which the servers of a `minimq node` cluster
-    /// call each other or, on a name server, the administrators in the cluster-wide settings that it stores.
+    /// call each other or, on a name server, the administrators in its catalogs.
     fixed_users: Users,
 }
 
@@ -353,12 +356,11 @@ impl AccessControl {
     /// Checks the files once and applies changes. If a file is broken or empty, its old rules stay in force, and the
     /// reason is logged once until the file changes again.
     pub fn poll(&self) -> Poll {
-        // Logging of refusals is rate-limited by time window; this periodic call also ends that window.
+        // This periodic call also ends the window by which the logging of refusals is rate-limited.
         self.refusals.end_window_if_due();
         self.reload(&mut self.sources.lock())
     }
 
-    /// Rereads the changed files of both kinds of accounts, and activates the resulting rules.
     fn reload(&self, sources: &mut RuleSources) -> Poll {
         let (accounts_poll, accounts) = sources
             .account_files
@@ -377,7 +379,7 @@ impl AccessControl {
             self.activate_rules(sources);
         }
         self.update_health(sources);
-        // Combine the outcomes: `Kept` (a file is unusable) outranks `Reloaded`, which outranks `Unchanged`.
+        // `Kept` (a file is unusable) outranks `Reloaded`, which outranks `Unchanged`.
         match (accounts_poll, users_poll) {
             (Poll::Kept, _) | (_, Poll::Unchanged) => accounts_poll,
             _ => users_poll,

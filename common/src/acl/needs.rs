@@ -1,11 +1,8 @@
 //! The table of the access rights that each request code requires on brokers and filter servers.
 //! `docs/reference/rights.md` shows the same table.
 //!
-//! - A `Requirement` is an item of the table: where a request names a resource, and the access level required on it.
-//!   Most names are in *ext fields*, the key-value pairs of a request's header.
-//! - A `Right` is a requirement resolved for one request: a level on a specific topic, group or the cluster.
-//! - A `Need` is a right in the terms of RocketMQ's older "plain" ACL file, `plain_acl.yml`: a permission such as PUB
-//!   or SUB.
+//! A `Right` is a `Requirement` of the table, resolved for one request: a level on a specific topic, group or the
+//! cluster.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::FOR_GROUP;

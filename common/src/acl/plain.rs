@@ -1,8 +1,5 @@
-//! Translates the permissions of an account in `plain_acl.yml` (RocketMQ 4's ACL file) into equivalent ACL 2.0
-//! policies, so that one evaluator serves both kinds of accounts.
-//!
-//! An ACL 2.0 user has two policies, each a list of Allow and Deny entries. The `custom` policy is evaluated first, and
-//! the `default` policy decides what it leaves open.
+//! Translates the permissions of a plain account into equivalent policies, so that one evaluator serves both kinds of
+//! accounts.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +9,6 @@ use super::permission::Permission;
 use super::policy::{Policies, owning_group};
 use super::right::Actions;
 
-/// The permissions of an account, as its file has them.
 #[derive(Debug, Clone)]
 pub(super) struct PlainPermissions {
     pub(super) default_topic: Permission,
@@ -101,7 +97,6 @@ fn policy_entry(pattern: ResourcePattern, permission: Permission) -> Entry {
     }
 }
 
-/// The actions that a permission names.
 pub(super) fn actions_of(permission: Permission) -> Actions {
     let mut actions = Actions::NONE;
     if Permission::PUB.allows(permission) {

@@ -30,7 +30,6 @@ pub(super) struct AccessQuery<'a> {
     pub(super) actions: Actions,
 }
 
-/// The group that owns a retry or dead-letter topic.
 pub(super) fn owning_group(topic: &str) -> Option<&str> {
     group_of_retry_topic(topic).or_else(|| group_of_dlq_topic(topic))
 }
@@ -98,7 +97,6 @@ impl Policy {
     }
 }
 
-/// The policies of one account.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Policies {
     pub(super) custom: Policy,

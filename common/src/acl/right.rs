@@ -1,6 +1,4 @@
-//! `Right`: an access right that a request needs on a topic, a group or the cluster. Both of RocketMQ's access control
-//! systems are supported, so a right is stated twice: as actions for the users of ACL 2.0, and as a permission for the
-//! accounts of ACL 1.0, which are defined in `plain_acl.yml`.
+//! `Right`: an access right that a request needs on a topic, a group or the cluster.
 
 use std::ops::BitOr;
 
@@ -22,7 +20,7 @@ pub enum Target<'a> {
 pub struct Actions(u8);
 
 impl Actions {
-    /// The empty set. No policy can grant a right with no actions, so only Super users (administrators) have it.
+    /// The empty set. No policy can grant a right with no actions, so only Super users have it.
     pub const NONE: Self = Self(0);
     /// To send.
     pub const PUB: Self = Self(1);

@@ -67,7 +67,7 @@ impl Rights {
         })
     }
 
-    /// Whether the caller is an admin account, or a Super user (the administrator of ACL 2.0).
+    /// Whether the caller is an admin account or a Super user.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.allows([Right::ADMIN])
@@ -202,7 +202,6 @@ impl Rights {
     }
 }
 
-/// The groups and topics named in the body of a request.
 #[derive(Default)]
 struct BodyResources {
     groups: Vec<String>,

@@ -1,5 +1,4 @@
-//! The compiled access-control rules that request checks read. RocketMQ has two schemes: *accounts* in `plain_acl.yml`
-//! files, and *users* with policies (ACL 2.0, from RocketMQ 5.x). Both are validated and merged into one table here.
+//! The compiled rules that request checks read. Plain accounts and users are validated and merged into one table here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -17,14 +16,13 @@ use super::users::{User, Users};
 /// Access keys and secrets must be longer than this, counted in UTF-16 units as in Java.
 const MIN_KEY_LEN_EXCLUSIVE: usize = 6;
 
-/// The rules in force.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rules {
     pub(super) white_list: AddressList,
     pub(super) accounts: HashMap<Arc<str>, Arc<Account>>,
 }
 
-/// An account of `plain_acl.yml`, or a user.
+/// A plain account or a user.
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) secret: Secret,
@@ -40,7 +38,7 @@ pub(super) struct Account {
 }
 
 impl Rules {
-    /// Adds users. A user overrides an account with the same name.
+    /// A user overrides an account with the same name.
     pub(super) fn add_users(&mut self, users: &Users) {
         for (name, user) in &users.by_name {
             self.accounts
@@ -127,7 +125,6 @@ impl Rules {
 }
 
 impl Account {
-    /// Validates an account of `plain_acl.yml`, and translates its permissions into policies.
     fn compile(raw: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
         let secret = raw.secret_key.as_ref().map_or("", |secret| &secret.0);
         check_length("accessKey", raw.access_key.as_deref().unwrap_or_default())?;
@@ -190,7 +187,6 @@ impl Account {
         let signing_key = SigningKey::new(&user.password.0);
         Self {
             secret: user.password.clone(),
-            // The HMAC of a fixed text, keyed with the secret.
             fingerprint: signing_key.prove(b"digest"),
             signing_key,
             white_list: AddressList::default(),
@@ -202,7 +198,7 @@ impl Account {
     }
 }
 
-/// Refuses access keys and secrets that are too short. The error does not show them.
+/// The error does not show the key or secret.
 pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
     if text.encode_utf16().take(MIN_KEY_LEN_EXCLUSIVE + 1).count() > MIN_KEY_LEN_EXCLUSIVE {
         return Ok(());
@@ -212,7 +208,6 @@ pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
     ))
 }
 
-/// Refuses an item that is not `name=perm` with a known permission.
 pub(super) fn check_permission_item(item: &str) -> Result<(), String> {
     let known = split_item(item).is_some_and(|(_, text)| Permission::parse(text).is_some());
     if known {
@@ -226,7 +221,6 @@ fn invalid_item_message(item: &str) -> String {
     format!("`{item}` is wrong: expected name=perm with DENY, PUB, SUB or PUB|SUB")
 }
 
-/// Splits `name=perm` and trims both.
 fn split_item(item: &str) -> Option<(&str, &str)> {
     let (name, permission) = item.split_once('=')?;
     let (name, permission) = (name.trim(), permission.trim());

@@ -1,7 +1,6 @@
-//! Reads the service accounts with which servers sign their requests to each other, in a cluster that is run with the
-//! command `minimq node`. The accounts are derived from the cluster's secret key. They have a file of their own, apart
-//! from the ordinary users, so that a new key takes effect even when no working account is left with which to edit the
-//! users.
+//! Reads the service accounts with which servers sign their requests to each other, in a cluster of nodes. The accounts
+//! are derived from the cluster's secret key. They have a file of their own, apart from the ordinary users, so that a
+//! new key takes effect even when no working account is left with which to edit the users.
 
 use std::path::Path;
 
@@ -15,8 +14,8 @@ use crate::properties_file::PropertiesFile;
 /// startup.
 pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
 
-/// Reads the service accounts in the folder of `users_file`, as Super users (administrators). Only a `minimq node` has
-/// that file; without it the result is empty.
+/// Reads the service accounts in the folder of `users_file`, as Super users. Only a `minimq node` has that file;
+/// without it the result is empty.
 pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileError> {
     let path = users_file.with_file_name(SERVER_ACCOUNTS_FILE);
     let mut users = Users::default();

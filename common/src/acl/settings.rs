@@ -1,5 +1,4 @@
-//! The server settings for ACL 2.0 (RocketMQ 5's users and policies), including the requests that are exempt from
-//! authentication or authorization.
+//! The server settings for ACL 2.0, including the requests that are exempt from authentication or authorization.
 
 use std::path::PathBuf;
 
@@ -29,7 +28,7 @@ pub struct UserSettings {
 pub struct Exemptions {
     /// The exempt request codes of clients that connect directly.
     codes: Vec<i32>,
-    /// The exempt request codes of requests that a proxy makes for gRPC (SDK) clients.
+    /// The exempt request codes of requests that a proxy makes for SDK clients.
     sdk_codes: Vec<i32>,
 }
 

@@ -1,8 +1,8 @@
-//! Reads, polls and writes `users.json`, which holds the ACL 2.0 users and policies in the JSON form of their admin
-//! requests. Users are not stored in the commit log, because anyone who replicates the log would get the passwords.
+//! Reads, polls and writes `users.json`, which holds the users and policies in the JSON form of their admin requests.
+//! Users are not stored in the commit log, because anyone who replicates the log would get the passwords.
 //!
-//! The file may be a local copy of the users in the catalog (the cluster-wide metadata) or on the master. A copy from
-//! the catalog records its `origin`: the catalog version, and a digest by which edits by hand are detected.
+//! The file may be a local copy of the users in the catalog or on the master. A copy from the catalog records its
+//! `origin`: the catalog version, and a digest by which edits by hand are detected.
 //!
 //! The "active" users are those in memory, against which requests are checked. After the start, they change in three
 //! ways:
@@ -68,7 +68,7 @@ struct UnsavedRevocations {
 }
 
 impl UserFile {
-    /// A missing file means no users. A corrupt file is an error, with no fallback to its `.bak`, which may hold rights
+    /// A missing file means no users. A damaged file is an error, with no fallback to its `.bak`, which may hold rights
     /// that were revoked.
     pub(super) fn open(path: &Path) -> Result<Self, AclFileError> {
         let stamp = FileStamp::of(path).ok();
@@ -104,7 +104,6 @@ impl UserFile {
         outcome
     }
 
-    /// Whether the file was written, replaced or removed since this server last read or wrote it.
     fn has_changed(&self) -> bool {
         FileStamp::of(&self.path).ok() != self.stamp
     }
@@ -117,8 +116,7 @@ impl UserFile {
         match read(&self.path) {
             Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
-                // `migrated` names the users that were once created at startup from the configuration, so that they are
-                // not recreated after a deletion. Keep those names, since the new file may lack them.
+                // Keep the names in `migrated`, since the new file may lack them.
                 users.migrated.extend(self.users.migrated.iter().cloned());
                 // A handwritten file has no origin. Treat it as an edited copy from the current catalog.
                 if users.origin.is_none() {
@@ -195,7 +193,6 @@ impl UserFile {
         Poll::Reloaded
     }
 
-    /// Checks the size limits and writes `users`.
     pub(super) fn save(&mut self, users: &Users) -> Result<(), AclFileError> {
         self.check_size(users)?;
         self.write(users)
@@ -212,7 +209,6 @@ impl UserFile {
         let Some(cause) = failure else {
             return Ok(());
         };
-        // The change was not saved. Activate it anyway if it revokes rights and grants none.
         let differs_from_file = self.unsaved.is_some() || users != *self.users;
         if !(differs_from_file && users.grant_no_more_than(&self.users)) {
             return Err(cause);
@@ -242,8 +238,6 @@ impl UserFile {
     }
 
     fn check_size(&self, users: &Users) -> Result<(), AclFileError> {
-        // `grant_count` counts users and Allow entries. `rule_count` counts all policy entries and their source
-        // addresses.
         let limit = if users.grant_count() > self.users.grant_count() {
             Some(MAX_LEN)
         } else {
@@ -313,7 +307,7 @@ pub fn reload_changed_users(control: &AccessControl) {
 }
 
 /// Saves and activates the users received from the master or the catalog. Ignores the size limits, and overwrites a
-/// corrupt file.
+/// damaged file.
 ///
 /// # Errors
 /// The file cannot be written. No user is added then, but existing users are still changed or deleted, since that may

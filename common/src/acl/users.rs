@@ -1,6 +1,4 @@
-//! The in-memory table of the users of RocketMQ's ACL 2.0, with the operations behind the admin requests that manage
-//! them (codes 3001 to 3010). A Super user is an administrator. Each user has two policies, Custom and Default,
-//! whose *entries* allow or deny actions on a resource. A *subject* names a user as `User:NAME`.
+//! The in-memory table of users, with the operations behind the admin requests that manage them (codes 3001 to 3010).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,9 +20,7 @@ const MAX_USERS: usize = 10_000;
 const MAX_PREFIX_ENTRIES: usize = 1_000;
 /// The maximum length of a name or password, in bytes.
 const MAX_CREDENTIAL_LEN: usize = 255;
-/// The protocol's keywords for the values of `User::is_super`.
 const USER_TYPES: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
-/// The protocol's keywords for the values of `User::is_enabled`.
 const USER_STATUSES: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
 const ONLY_SUPER: &str = "only a Super user may create, change or delete a Super user";
 
@@ -81,7 +77,7 @@ pub struct Users {
     pub(super) origin: Option<CatalogOrigin>,
 }
 
-/// The state of the catalog (the cluster-wide metadata) from which the users were read.
+/// The state of the catalog from which the users were read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CatalogOrigin {
     pub(super) version: Version,
@@ -349,7 +345,6 @@ impl User {
     }
 }
 
-/// A blank text counts as a missing one.
 fn non_blank(text: Option<&str>) -> Option<&str> {
     text.filter(|text| !text.trim().is_empty())
 }

@@ -7,7 +7,6 @@ pub(super) struct Clamped {
     pub(super) reason: &'static str,
 }
 
-/// Returns the clamped value, or `None` if `value` needs no clamping.
 pub(super) fn clamped(key: &str, value: &str) -> Option<Clamped> {
     match (key, value.trim().parse::<i32>().ok()?) {
         ("diskMaxUsedSpaceRatio", ..10) => Some(Clamped {

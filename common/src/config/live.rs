@@ -1,13 +1,8 @@
 //! `Config`: the configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved
 //! to the properties file.
 //!
-//! An *overlay* is a set of values from outside this server, such as cluster-wide settings, that override all local
-//! sources (file, environment, command line). An *ignored* key is a RocketMQ key that is accepted but has no effect.
-//! `Warning::Literal` is the general warning that a setting may not do what was intended.
-//!
-//! The values are a struct that implements `Section`. Its method `show` visits each key with its value as text. `set`
-//! parses one value, and returns whether the key exists. `derive` recomputes the defaults that depend on other keys,
-//! except for the keys that its predicate reports as set.
+//! An *overlay* is a set of values from outside this server, such as the catalog's, that override all local sources
+//! (file, environment, command line).
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -52,7 +47,6 @@ struct State {
     overlaid: HashMap<&'static str, String>,
     /// Unknown keys in the order in which they were read.
     unknown: Vec<(String, String)>,
-    /// The properties file in which changes are stored.
     save_path: Option<PathBuf>,
     version: Version,
 }
@@ -65,13 +59,11 @@ impl State {
         values: &T,
         overlay: &[(&str, &str)],
     ) -> (T, HashMap<&'static str, String>) {
-        // Undo the current overlay.
         let mut values = values.clone();
         for (key, local_value) in &self.overlaid {
             let restored = values.set(key, local_value, Reading::Start);
             debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
         }
-        // Apply the new overlay, remembering each local value that it hides.
         let mut overlaid = HashMap::new();
         values.clone().show(&mut |key, local_value| {
             if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
@@ -774,7 +766,6 @@ fn differences<T: Section>(old: &T, new: &T) -> Vec<Change> {
     changed
 }
 
-/// The known key with the most similar name.
 fn most_similar<T: Section>(name: &str) -> Option<&'static str> {
     let mut known = Vec::new();
     T::keys(&mut |key| known.push(key.name));

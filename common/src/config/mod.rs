@@ -10,9 +10,6 @@
 //! that requests durability or security but would have no effect is an error (modules `safety` and `security`). `~` and
 //! variables in paths are expanded (`paths`).
 //!
-//! * `Value` is implemented by the types that a key may have, and `Key` is a key's declaration.
-//! * [`Sources`] lists where values come from, and [`Config`] holds the values, readable without a lock.
-//!
 //! ```
 //! use minimq_common::config::{Config, Invalid, Sources};
 //!

@@ -2,7 +2,6 @@
 //! startup, because the server would be less secure than its operator believes. Detection goes by the words in the
 //! key's name, since no list has every spelling.
 
-/// Printed instead of a secret.
 pub(super) const SECRET_MASK: &str = "******";
 
 const ACCESS_WORDS: &[&str] = &[
@@ -94,7 +93,6 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<&'static str> {
     (requests_security && !has_word(TUNING_WORDS)).then_some(advice)
 }
 
-/// The first `key=value` in `text` that requests security.
 pub(super) fn first_security_setting(text: &str) -> Option<(&str, &str)> {
     security_settings(text).next()
 }
@@ -136,7 +134,6 @@ pub(super) fn mask_if_secret(key: &str, value: &str) -> String {
     }
 }
 
-/// The forms of `word` with one of `AFFIXES` removed.
 fn stems(word: &str) -> impl Iterator<Item = &str> {
     AFFIXES.iter().filter_map(|affix| {
         word.strip_prefix(affix)

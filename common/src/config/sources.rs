@@ -37,7 +37,6 @@ impl Sources {
     /// Adds the environment of this process.
     #[must_use]
     pub fn with_environment(self) -> Self {
-        // Skip variables that are not valid Unicode.
         let all = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });

@@ -10,7 +10,6 @@ use super::*;
 use crate::clock::Clock;
 
 crate::config_enum! {
-    /// A role.
     enum Role {
         AsyncMaster = "ASYNC_MASTER",
         Slave = "SLAVE",

@@ -10,8 +10,6 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::escape::{escape_line, escape_lines};
 
-/// Wraps a formatter and escapes its output.
-///
 /// For text logs, wrap only the field formatter: escaping the whole event would destroy the ANSI colour of the level.
 /// For JSON logs, wrap the event formatter, because its own escaping misses control characters above U+001F.
 pub(super) struct Escaped<F>(pub(super) F);

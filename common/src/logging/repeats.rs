@@ -25,7 +25,6 @@ const MAX_ERROR_VARIANTS: usize = 100;
 /// Each field is truncated to this length before lines are compared.
 const MAX_FIELD_BYTES: usize = 512;
 
-/// The `tracing` layer that suppresses repeated lines.
 #[derive(Clone, Default)]
 pub(super) struct RepeatFilter(Arc<Mutex<HashMap<Identifier, Variants>>>);
 
@@ -58,7 +57,7 @@ impl RepeatFilter {
         FinalCounts(self.clone())
     }
 
-    /// Records an occurrence of a line. Returns whether it should be logged.
+    /// Returns whether the line should be logged.
     fn record_occurrence(&self, metadata: &Metadata<'_>, text: String, now: Instant) -> bool {
         let level = *metadata.level();
         let max_variants = if level == Level::ERROR {

@@ -15,7 +15,6 @@ pub(super) struct SizeRollingFile {
 }
 
 impl SizeRollingFile {
-    /// Opens `PREFIX.log` for appending, and creates it if needed.
     pub(super) fn open(
         folder: &Path,
         prefix: &str,

@@ -1,5 +1,4 @@
-//! The HTTP server for monitoring: `/metrics` (Prometheus), `/healthz` (liveness), `/readyz` (readiness) and `/masterz`
-//! (whether this broker is a master). Each connection carries one request.
+//! The HTTP server for monitoring.
 
 use std::future::poll_fn;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -19,7 +18,6 @@ use crate::http::{HttpAcceptor, Request, Response};
 const MAX_SCRAPES: usize = 64;
 /// Limit of a request's body in bytes. No page needs one.
 const MAX_BODY: usize = 16 * 1024;
-/// Time limit for a request and its answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after accepting a connection failed, for example because the process has no file descriptors left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -39,7 +37,6 @@ pub(super) fn runtime() -> std::io::Result<&'static Runtime> {
     RUNTIME.as_ref().map_err(std::io::Error::other)
 }
 
-/// Accepts connections until `stop`.
 pub(super) async fn serve(
     mut acceptor: HttpAcceptor,
     shared: Arc<MonitoringState>,
@@ -87,14 +84,12 @@ pub(super) async fn serve(
     }
 }
 
-/// Whether the client accepts the newer format, OpenMetrics.
 fn accepts_open_metrics(request: &Request) -> bool {
     request
         .headers("Accept")
         .any(|kinds| kinds.contains(OPEN_METRICS))
 }
 
-/// The prefix of a problem's line in the `/readyz` response.
 fn prefix_of(problem: &Problem) -> &'static str {
     use ProblemKind::{Elections, Proxy, Registration, Replication, Sends, Server};
     match (problem.impact, problem.kind) {
@@ -108,10 +103,8 @@ fn prefix_of(problem: &Problem) -> &'static str {
     }
 }
 
-/// The `/readyz` response: one line for each problem, with status 503 if the server is not ready.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
-    // Failures are all problems other than warnings.
     if list.failures().next().is_none() {
         text.push_str("ok\n");
     }
@@ -128,7 +121,6 @@ fn readiness(list: &ProblemList) -> Response {
 }
 
 async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
-    // Only read methods are allowed.
     if !request.reads() {
         return Response::text("405 Method Not Allowed", "only GET is answered\n");
     }

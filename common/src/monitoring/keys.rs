@@ -2,7 +2,6 @@
 
 use crate::config::{Reading, Value};
 
-/// Default address for metrics.
 pub(super) const LOOPBACK: &str = "127.0.0.1";
 
 crate::config_enum! {

@@ -1,5 +1,5 @@
-//! Metrics and health of a server role (such as a broker or a name server) over HTTP: `/metrics` for Prometheus,
-//! `/healthz` (the process runs) and `/readyz` (the role is ready, or why not).
+//! Metrics and health of a role over HTTP: `/metrics` for Prometheus, `/healthz` (the process runs), `/readyz` (the
+//! role is ready, or why not) and `/masterz` (the broker is a master).
 //!
 //! A role implements [`Monitored`]. Its values are only read when a client requests them, so monitoring costs nothing
 //! otherwise.
@@ -121,8 +121,7 @@ pub trait Monitored: Send + Sync + 'static {
         problems
     }
 
-    /// Whether the role is the master of a broker set (a master and its slaves). `/masterz` reports this to load
-    /// balancers.
+    /// Whether the role is the master of a broker set. `/masterz` reports this to load balancers.
     fn is_master(&self) -> bool {
         false
     }
@@ -290,7 +289,6 @@ fn dropped_series_warning(
 }
 
 impl MonitoringState {
-    /// Logs once for each metric that some of its series are left out.
     fn warn_of_dropped_series(&self, dropped_series: Vec<(String, u64)>) {
         if let Some(warning) = dropped_series_warning(
             self.series_limit,

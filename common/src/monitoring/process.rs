@@ -7,8 +7,7 @@ use crate::system;
 
 use super::{Series, Total};
 
-/// Writes the process's memory, CPU time and file descriptors, leaving out what the kernel does not report. Each `one`
-/// call writes an unlabelled metric: a counter if the value is wrapped in `Total`, and otherwise a gauge.
+/// Leaves out what the kernel does not report.
 pub(super) fn write_metrics(writer: &mut Series<'_>) -> fmt::Result {
     if let Ok(memory) = Memory::of_self() {
         let bytes = i64::try_from(memory.rss).unwrap_or(i64::MAX);

@@ -1,6 +1,4 @@
-//! Encodes a server's metrics for a Prometheus scrape. `Series` is the writer for the whole scrape, a `Family` is one
-//! metric with all its labelled series, and a `Figure` is the value of one series. Series over a per-family limit are
-//! dropped and counted.
+//! Encodes a server's metrics for a Prometheus scrape. Series over a per-family limit are dropped and counted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -144,7 +142,7 @@ impl Series<'_> {
             help,
             i64::from(list.failures().next().is_none()),
         )?;
-        // Start each impact (severity) at 0, so that a query can distinguish "no problems" from "no data".
+        // Start each impact at 0, so that a query can distinguish "no problems" from "no data".
         let mut counts: BTreeMap<_, i64> = Impact::ALL
             .iter()
             .map(|impact| ((*impact, ProblemKind::Server), 0))
@@ -209,7 +207,6 @@ impl<F> Drop for Family<'_, F> {
     }
 }
 
-/// Adapts a `Monitored` server to the `Collector` trait of `prometheus-client`, for one scrape.
 struct ScrapeCollector {
     monitored: Arc<dyn Monitored>,
     limit: usize,

@@ -1,6 +1,5 @@
-//! Monitoring of a *role* (such as a broker or a name server) that handles the requests of a TCP `Server`. `Served`
-//! wraps the role, and adds the server's request latencies to its metrics. In the `Monitored` trait, `figures` writes
-//! the metrics, and `trouble` is the most severe health problem.
+//! Monitoring of a role that handles the requests of a TCP `Server`, whose request latencies are added to the role's
+//! metrics.
 
 use std::fmt;
 use std::sync::{Arc, Weak};

@@ -357,7 +357,6 @@ fn accounts_are_changed_in_the_file_and_at_once() {
         Ok(Pass::AccountWhiteList)
     );
 
-    // A new account.
     let update = AccountUpdate {
         access_key: "newUserKey".into(),
         secret_key: Some(Secret("87654321".into())),
