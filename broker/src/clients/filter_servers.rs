@@ -1,6 +1,4 @@
-//! The registry of the filter servers that are connected to this broker. A filter server is a separate process that
-//! filters messages for consumers. A *deployed* filter is a WebAssembly module that is stored at the broker and
-//! identified by its hash. A *runner* is a filter server that can run deployed filters.
+//! The registry of the filter servers that are connected to this broker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,9 +19,7 @@ struct Entry {
     rights: Rights,
     address: String,
     last_registered: Instant,
-    /// Whether the server can run deployed filters.
     runs_deployed: bool,
-    /// When the server last failed to answer.
     last_failure: Option<Instant>,
     /// The hashes of the modules that the server has compiled or rejected.
     processed_modules: BTreeSet<String>,
@@ -47,7 +43,6 @@ impl FilterServerRegistry {
         addresses
     }
 
-    /// The connections of the servers that run deployed filters.
     pub(crate) fn runners(&self) -> Vec<Connection> {
         let entries = self.entries.lock();
         let runners = entries.iter().filter(|entry| entry.runs_deployed);
@@ -63,11 +58,9 @@ impl FilterServerRegistry {
         refused.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// Picks a runner, avoiding those that failed recently. The same `affinity` picks the same runner as long as none
-    /// fails.
+    /// Avoids the runners that failed recently. The same `affinity` picks the same runner as long as none fails.
     pub(crate) fn pick_runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
-        // Rotate the list so that it starts at `affinity`.
         let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
         let runners = from
             .iter()
@@ -90,7 +83,6 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Records whether a server has compiled or rejected the module with this hash.
     pub(crate) fn set_module_processed(&self, server: &Connection, hash: &str, is_processed: bool) {
         let mut entries = self.entries.lock();
         let Some(entry) = entries

@@ -1,10 +1,4 @@
 //! The broker's state about its connected clients (`ClientManageProcessor` of RocketMQ 4.9.8).
-//!
-//! - `registry`: the producers and consumer group members, known from their heartbeats.
-//! - `subscription`: a group's subscription to a topic, with its compiled filter expression.
-//! - `notices`: the groups whose members must be notified of a membership change.
-//! - `pending_requests`: the memory limit for requests that wait at the broker, such as long polls.
-//! - `filter_servers`: the connected filter servers, separate processes that filter messages for consumers.
 
 mod filter_servers;
 mod notices;

@@ -25,7 +25,6 @@ impl Notices {
         self.wake.notified().await;
     }
 
-    /// Removes and returns all groups.
     pub(crate) fn take(&self) -> HashSet<String> {
         std::mem::take(&mut *self.groups.lock())
     }

@@ -19,10 +19,9 @@ pub(crate) struct Admission(Option<Arc<Charge>>);
 
 #[derive(Default)]
 pub(crate) struct PendingRequests {
-    /// The total bytes reserved. Each `Charge` is a share of this total, and is released when dropped.
     bytes: ByteCount,
-    /// The bytes charged for each selector (compiled SQL filter expression), keyed by its memory address. Requests with
-    /// the same expression share one selector, which is charged once.
+    /// The bytes charged for each selector, keyed by its memory address. Requests with the same expression share one
+    /// selector, which is charged once.
     selectors: Mutex<HashMap<usize, Weak<Charge>>>,
 }
 

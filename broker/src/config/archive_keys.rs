@@ -1,10 +1,6 @@
-//! Configuration keys of the archive: tiered storage in a folder or in S3, which keeps a topic's messages for longer
-//! than the commit log does.
+//! Configuration keys of the archive.
 //!
-//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` that of one topic. A
-//! segment is one archived object with messages of one topic. A broker set is a master and its slaves.
-//!
-//! Each key is declared as `field: Type = default, "keyName"`. A `mutable` key can be changed at run time.
+//! `fileReservedTime` is the retention time of the commit log, and the attribute `reserve.time` that of one topic.
 
 use minimq_archive::Location;
 use minimq_common::config::ByteSize;

@@ -1,10 +1,5 @@
 //! The broker's configuration keys from `BrokerConfig` of RocketMQ 4.9.8, with RocketMQ's names and defaults. Two
 //! defaults differ: `enablePropertyFilter` (SQL filters) and `coldDataFlowControlEnable` (from RocketMQ 5) are on.
-//!
-//! Each line has the field, its default and the key's name, followed by options: `mutable` keys can change at run time,
-//! and `ignored(reason)` keys are accepted for compatibility but have no effect.
-//!
-//! A *set* is a master broker and its slaves. `TBW102` is RocketMQ's template for automatically created topics.
 
 minimq_common::config! {
     /// The broker's own keys.

@@ -1,5 +1,5 @@
 //! Access to configuration keys by name: reads and sets values as text, and decides which keys may be changed by a
-//! request or by the catalog (the cluster-wide metadata on the name servers).
+//! request or by the catalog.
 
 use minimq_common::config::{Reading, Section, UpdateError, find_key};
 
@@ -7,8 +7,8 @@ use super::BrokerConfig;
 
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
-/// Keys that can change at run time but are specific to one machine or broker set (a master and its slaves). The
-/// catalog cannot set them, since brokers that join later must not inherit them.
+/// Keys that can change at run time but are specific to one machine or broker set. The catalog cannot set them, since
+/// brokers that join later must not inherit them.
 const LOCAL_KEYS: [&str; 6] = [
     "remotingAccessAddr",
     "brokerIP1",
@@ -70,7 +70,6 @@ impl BrokerConfig {
     /// The value of a key as text. `None` if the key is unknown or unset.
     pub(crate) fn value_of(&self, name: &str) -> Option<String> {
         let mut found = None;
-        // `show` visits every key with its value.
         self.show(&mut |key, value| {
             if key.name == name {
                 found = value;

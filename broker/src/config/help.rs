@@ -12,18 +12,15 @@ use super::values::default_broker_name;
 /// Returns two Markdown tables: the effective keys with their defaults, and the RocketMQ keys that are accepted but
 /// ignored.
 pub(crate) fn list() -> String {
-    // The home folder is shown as `~` in default paths, unless it is empty or `/`.
     let home = std::env::var("HOME").ok().filter(|home| home.len() > 1);
     let host_name = default_broker_name();
     let mut config = BrokerConfig::default();
-    // Compute the defaults that depend on other keys. The callback answers whether the user has set a key.
     config.derive(&|_| false);
     let mut used =
         String::from("| key | default | at run time | what it does |\n|---|---|---|---|\n");
     let mut ignored =
         String::from("| key | what it does in RocketMQ | why it has no effect |\n|---|---|---|\n");
     let mut seen = HashSet::new();
-    // `show` visits every key with its value.
     config.show(&mut |key, value| {
         if !seen.insert(key.name) {
             return;

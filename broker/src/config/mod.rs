@@ -1,15 +1,8 @@
 //! Configuration of a broker: RocketMQ's keys (`BrokerConfig` of RocketMQ 4.9.8) and a few of our own, their
 //! validation, and the settings derived from them.
 //!
-//! A key is declared as `field: type = default, "name in the file", options`; `mutable` keys can be changed at run
-//! time. Terms in the descriptions:
-//!
-//! - *Classic* or *stock* clients use RocketMQ's remoting protocol; *SDKs* use gRPC through the proxy.
-//! - The *catalog* holds the cluster-wide settings at the name servers.
-//! - *Receive mode* is RocketMQ's POP. A message is *in flight* from its delivery until its acknowledgement.
-//! - A transaction *check* asks the producer for the outcome of an open transaction.
-//! - The *scrub* is a background scan of the store for corruption.
-//! - A *set* is a master and its slaves. With `enableControllerMode`, the name servers elect its master.
+//! The keys are declared with `minimq_common::config!`, which explains their flags. A key's doc comment is its help
+//! text. For an ignored key, it gives the meaning in RocketMQ.
 
 mod archive_keys;
 mod broker_keys;
@@ -340,7 +333,6 @@ impl BrokerConfig {
         }
     }
 
-    /// Checks the keys of a broker whose set elects its master.
     fn check_election_keys(&self) -> Result<(), String> {
         if self.store.ha_master_address.is_some() {
             return Err(
@@ -373,7 +365,6 @@ impl BrokerConfig {
             .map_err(|_| format!("bindAddress: \"{}\" is no IP address", self.bind_address))
     }
 
-    /// TLS settings of the broker's listening ports.
     pub(crate) fn server_tls(&self) -> ServerTls {
         ServerTls::from_keys(minimq_common::tls::values(self))
     }

@@ -1,11 +1,5 @@
 //! The broker's network configuration keys (`NettyServerConfig` of RocketMQ 4.9.8), and two checks of how clients may
 //! reach the broker.
-//!
-//! `config!` declares each key as `field: Type = default, "keyName"`. A `mutable` key can be changed at run time. An
-//! `ignored("reason")` key is accepted for compatibility but has no effect; its doc gives its meaning in RocketMQ.
-//!
-//! Below, a *set* is a master with its slaves, *classic clients* use RocketMQ's TCP protocol rather than gRPC, and *the
-//! transport* is mini-MQ's network layer. The *VIP channel* is RocketMQ's name for a broker's second client port.
 
 use minimq_common::internal::AccessAddress;
 

@@ -1,8 +1,7 @@
 //! Merges the sources of a broker's configuration by precedence: presets, file, run-time changes, environment and
 //! command line. Cluster-wide keys are applied later, once the store is open (`catalog/key_overlay.rs`).
 //!
-//! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store. `-c` is the option
-//! that names the configuration file.
+//! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store.
 //!
 //! Releases up to 0.1.5 ignore some of these sources, so an upgrade could suddenly activate a forgotten value. The
 //! first start after an upgrade therefore saves a list of the risky values (`IgnoredKeys`), and those stay ignored.
@@ -16,7 +15,7 @@ use super::BrokerConfig;
 use super::by_name::is_local_key;
 use super::upgrade::{self, IgnoredKeys};
 
-/// The file with the altered keys, relative to the store's root.
+/// Relative to the store's root.
 const ALTERED_FILE: &str = "config/broker.properties";
 
 /// The program that runs a broker.
@@ -44,7 +43,6 @@ enum Layer {
     Fixed,
 }
 
-/// One `key=value` and the layer that it comes from.
 #[derive(Clone)]
 struct Assignment {
     layer: Layer,
@@ -94,7 +92,6 @@ impl BrokerSources<'_> {
         }
         assignments.sort_by_key(|assignment| assignment.layer);
 
-        // Drop the assignments that must not take effect.
         let baseline = self.baseline(&assignments)?;
         let mut rejected = Vec::new();
         assignments.retain(|assignment| {
@@ -104,7 +101,7 @@ impl BrokerSources<'_> {
         });
         rejected.extend(conflicts_with_altered_keys(&assignments));
 
-        // Merge the rest. Warn about each dropped or overridden value, unless the key ends up with that value anyway.
+        // Warn about each dropped or overridden value, unless the key ends up with that value anyway.
         let mut config = resolve(&self.user, assignments.iter(), warnings)?;
         for (RawSetting { key, value, origin }, reason) in rejected {
             if !config.get().has_value(&key, &value) {
@@ -115,7 +112,6 @@ impl BrokerSources<'_> {
                 });
             }
         }
-        // Choose the file in which run-time changes are saved.
         config.store_in(
             self.writable_file()
                 .unwrap_or_else(|| root.join(ALTERED_FILE)),

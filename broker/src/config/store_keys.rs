@@ -1,11 +1,4 @@
 //! The broker's configuration keys for its message store (`MessageStoreConfig` of RocketMQ 4.9.8).
-//!
-//! Each line has the field, its default and the key's name, followed by options: `mutable` keys can change at run time,
-//! `derived` computes the default from other keys, and `ignored(reason)` keys are accepted for compatibility but have
-//! no effect.
-//!
-//! "The log" is the commit log, and a (broker) *set* is a master and its slaves. DLedger (Raft replication of the log),
-//! light queues and the off-heap pool are RocketMQ features that mini-MQ does not have.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,4 @@
-//! Configuration keys for timed messages, which are delivered at a time that the producer chooses. Until then a message
-//! is *pending*, and its producer may *recall* (cancel) it. The key names are those of RocketMQ 5.x.
-//!
-//! Each key is declared as `field: type = default, "keyName", flags`. A `mutable` key can be changed at run time.
+//! Configuration keys for timed messages, named as in RocketMQ 5.x.
 
 minimq_common::config! {
     /// The keys for timed messages.

@@ -22,7 +22,6 @@ const IGNORE_LIST_HEADER: &str = "# Values that an earlier release ignored, and 
 /// A store has this file once a broker has opened it, so its absence marks a new (or freshly restored) store.
 const LOCK_FILE: &str = "lock";
 
-/// The explanation that the operator gets for each ignored value.
 pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost messages. If you \
     want it, remove its line from config/ignored.properties in the store, or use --set";
 
@@ -136,7 +135,6 @@ impl IgnoredKeys {
         let root = &config.store.store_path_root_dir;
         let mut ignored = Self::open(root).map_err(|error| error.to_string())?;
         let count_before = ignored.pairs.len();
-        // Keep a pair if the request does not name its key, or the configuration now has another value.
         ignored
             .pairs
             .retain(|(key, value)| requested.get(key).is_none() || !config.has_value(key, value));

@@ -1,6 +1,4 @@
-//! The broker's configuration keys for ACL 2.0, RocketMQ's access control with users and policies (`AuthConfig` of
-//! RocketMQ 5.5), and their validation. A *Super* user is an administrator. The *inner client* account is the one with
-//! which the broker signs its own requests.
+//! The broker's configuration keys for ACL 2.0 (`AuthConfig` of RocketMQ 5.5), and their validation.
 
 use std::path::PathBuf;
 
@@ -16,7 +14,7 @@ use super::BrokerConfig;
 const INITIAL_USER: &str = "initAuthenticationUser";
 const INNER_CLIENT: &str = "innerClientAuthenticationCredentials";
 /// Name of a file in the store's `config` folder. It exists once users have been replicated between this broker and its
-/// broker set (a master and its slaves).
+/// broker set.
 pub const USERS_REVISION_FILE: &str = "users.revision";
 
 minimq_common::config! {

@@ -73,7 +73,7 @@ fn parse_hour(text: &str) -> Option<u8> {
     text.trim().parse().ok().filter(|hour| *hour < 24)
 }
 
-/// The default of `brokerName`: the host name, as in RocketMQ.
+/// The host name, as in RocketMQ.
 pub(super) fn default_broker_name() -> String {
     let name = rustix::system::uname();
     let name: String = name
