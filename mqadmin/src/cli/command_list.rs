@@ -1,5 +1,4 @@
-//! The registry of all `mqadmin` commands, and their lookup by name. A command is either flat (one word, as in
-//! RocketMQ: `updateTopic`) or a noun with a verb (`topic alter`).
+//! The registry of all commands, and their lookup by name.
 
 use clap::Command;
 use minimq_common::similar::most_similar;
@@ -125,12 +124,10 @@ pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
     ]
 }
 
-/// All flat commands: those whose name is one word.
 pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     families().into_iter().flat_map(|(_, specs)| specs)
 }
 
-/// The verbs of a noun, each with its command.
 pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
     noun.verbs.iter().filter_map(|verb| match verb {
         Verb::Command(spec) => Some((verb.word(), spec)),
@@ -179,7 +176,6 @@ const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
 
 /// The noun and the verb that do the job of a flat command.
 pub(crate) fn verb_for(flat: &str) -> Option<String> {
-    // First look for a verb that is merely an alias of the flat command, and so is not the noun's own command.
     let alias = NOUNS.iter().rev().find_map(|noun| {
         let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
         Some(format!("{} {verb}", noun.name))
@@ -188,7 +184,6 @@ pub(crate) fn verb_for(flat: &str) -> Option<String> {
     alias.or_else(|| equivalent.map(|(_, verb)| (*verb).to_owned()))
 }
 
-/// The parsers of all nouns and flat commands, from which the completion script is generated.
 fn parsers() -> impl Iterator<Item = Command> {
     let nouns = NOUNS.iter().map(|noun| {
         let verbs = verbs(noun)
@@ -225,7 +220,6 @@ pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
     all().find(|spec| spec.name.eq_ignore_ascii_case(name))
 }
 
-/// Suggests a command for an unknown name.
 pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);

@@ -1,6 +1,5 @@
-//! Resolves a command line to a command. Commands are either a noun with a verb, or flat (one word, as in RocketMQ's
-//! `mqadmin`). A flat name may be typed as two words, so the options can decide: `topic create Orders` is the verb,
-//! while `topic create -t Orders` is the flat command `updateTopic`.
+//! Resolves a command line to a command. A flat name may be typed as two words, so the options can decide:
+//! `topic create Orders` is the verb, while `topic create -t Orders` is the flat command `updateTopic`.
 
 use std::io::IsTerminal;
 
@@ -39,7 +38,6 @@ pub(crate) const SYNONYMS: &[&[&str]] = &[
     &["recall", "cancel"],
 ];
 
-/// A command, and the words after its name.
 pub(crate) struct Invocation<'w> {
     pub(crate) spec: &'static CommandSpec,
     /// What help and errors call the command: the noun and the verb, if those were typed.
@@ -86,7 +84,6 @@ impl Invocation<'_> {
     }
 }
 
-/// The verb that a word means, and its command.
 pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static CommandSpec)> {
     let word = word.to_ascii_lowercase();
     let synonyms = SYNONYMS.iter().find(|words| words.contains(&word.as_str()));
@@ -95,8 +92,8 @@ pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static
     verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
 }
 
-/// Finds the command that `line` begins with. Reads the line both as a flat command and as a noun with a verb (in
-/// either order), and chooses between the two. `None` if it is neither.
+/// Finds the command that `line` begins with, reading it both as a flat command and as a noun with a verb in either
+/// order.
 pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     let flat = split_command(line).map(|(spec, words)| Invocation {
         spec,
@@ -113,13 +110,11 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
         Some(Invocation { spec, name, words })
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
-        // No verb matches. If a noun is followed by a word, as in `groups lst`, that word is probably a mistyped verb.
-        // So do not read the line as the flat command `groups` with an argument: accept a flat command only if its name
-        // is made of both words.
+        // In `groups lst`, the second word is probably a mistyped verb, not an argument of the flat command `groups`.
+        // So after a noun, accept a flat command only if its name is made of both words.
         let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
         return flat.filter(|flat| !is_wrong_verb || flat.words == words);
     };
-    // There is nothing to choose if the flat reading does not exist, or is the same command with the same arguments.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);
@@ -128,9 +123,8 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // The flat command rejects the line, so use the verb if it accepts the line. If both reject it, choose whose error
-    // to show: the verb's if a positional name follows, or if the verb was typed exactly and its error is not an
-    // unknown argument.
+    // If both readings reject the line, choose whose error to show: the verb's if a positional name follows, or if the
+    // verb was typed exactly and its error is not an unknown argument.
     let is_exact = verb
         .spec
         .name

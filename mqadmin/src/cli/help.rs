@@ -1,5 +1,4 @@
-//! The help texts that list `mqadmin`'s commands, and "did you mean" suggestions for unknown commands and options. A
-//! command is either a noun with a verb (`topic list`) or flat, as in RocketMQ (`topicList`).
+//! The help texts that list `mqadmin`'s commands, and "did you mean" suggestions for unknown commands and options.
 
 use std::io::IsTerminal;
 
@@ -179,8 +178,6 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .unwrap_or_default()
     };
     let word = words.get(1).map(|word| word.to_ascii_lowercase());
-    // A known noun with an unknown verb: suggest one of its verbs, else the only noun that has this verb, else a
-    // similar flat command.
     if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
         let suggestion = suggest_verb(noun, word)
             .or_else(|| first_command_with_verb(word).filter(|_| count_nouns_with(word) == 1))
@@ -190,8 +187,6 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
         lines.extend(noun_help(noun).lines().map(str::to_owned));
         return lines;
     }
-    // Otherwise guess, in this order: the first word is a verb; it is a misspelt noun; the second word is a verb of
-    // only one noun; the first word resembles a flat command; it resembles a verb.
     let misspelt = || {
         let noun = Noun::named(closest_spelling(
             name,
@@ -256,7 +251,6 @@ fn is_flat(typed: &str) -> bool {
     typed.contains(char::is_uppercase)
 }
 
-/// The noun and verb for a flat command if they exist, or else the flat name.
 fn preferred_name(flat: &str) -> String {
     verb_for(flat).unwrap_or_else(|| flat.to_owned())
 }
@@ -303,7 +297,6 @@ fn count_nouns_with(verb: &str) -> usize {
         .count()
 }
 
-/// The command `NOUN VERB` for the first noun that has this verb.
 fn first_command_with_verb(verb: &str) -> Option<String> {
     let noun = NOUNS.iter().find(|noun| verb_of(noun, verb).is_some())?;
     Some(format!("{} {verb}", noun.name))

@@ -1,6 +1,4 @@
-//! The entry point of `mqadmin`: resolves and parses the command, asks for confirmation if it is destructive, runs it,
-//! prints its report, and returns the exit status. A command is either one word, as in RocketMQ (`deleteTopic`), or a
-//! noun and a verb (`topic delete`).
+//! The entry point of `mqadmin`, from the arguments to the exit status.
 
 use std::convert::Infallible;
 use std::io::IsTerminal;
@@ -41,7 +39,7 @@ fn main(arguments: &[String]) -> u8 {
     let words = Vec::from_iter(arguments.iter().map(String::as_str));
     match words[..] {
         [] if std::io::stdout().is_terminal() => print_and_succeed(&help::overview()),
-        // Scripts get the list of one-word ("flat") commands, as from RocketMQ's `mqadmin`.
+        // Scripts get the list of flat commands, as from RocketMQ's `mqadmin`.
         [] | ["help"] => print_and_succeed(&help::flat_commands()),
         ["-h" | "--help"] => print_and_succeed(&help::overview()),
         ["-V" | "--version" | "version"] => {
@@ -56,7 +54,6 @@ fn main(arguments: &[String]) -> u8 {
     }
 }
 
-/// The number of words that common options take before the command.
 fn count_leading_options(words: &[&str]) -> usize {
     let selects_name_servers =
         |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
@@ -78,7 +75,7 @@ fn count_leading_options(words: &[&str]) -> usize {
     }
 }
 
-/// Runs a command line and returns its exit status. `leading` has the options that came before the command.
+/// `leading` has the options that came before the command.
 fn run_command(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(call) => {
@@ -99,7 +96,6 @@ fn print_and_succeed(text: &str) -> u8 {
     0
 }
 
-/// Prints the help of a noun that was typed without a verb, or else says that the command is unknown.
 fn handle_missing_command(words: &[String]) -> u8 {
     if let [first, rest @ ..] = words
         && let Some(noun) = Noun::named(first)
@@ -125,17 +121,14 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-/// Parses the options, asks for confirmation if needed, runs the command and prints its report. `is_rocketmq_style`
-/// says that it was typed by its RocketMQ name, such as `deleteTopic`; it then keeps RocketMQ's wording and gets no
-/// `precheck`.
+/// A command that was typed by its RocketMQ name (`is_rocketmq_style`) keeps RocketMQ's wording and gets no `precheck`.
 fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.output_format();
-    // Use plain words instead of RocketMQ's terms for a person at a terminal. `mqadmin console` is exempt: its web
-    // pages must not depend on whether it was started from a terminal.
+    // `mqadmin console` is exempt: its web pages must not depend on whether it was started from a terminal.
     let is_for_person =
         form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);
@@ -172,8 +165,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
 
 fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
     let mut common = CommonArgs::from_arg_matches(matches)?;
-    // Load the saved connection settings (the "context"), except for the `context` commands, which must work to repair
-    // broken ones.
+    // The `context` commands must work without a saved context, to repair a broken one.
     if !nouns::context::NOUN.owns(spec) {
         common.load_context()?;
     }
@@ -190,7 +182,6 @@ fn precheck(call: &Invocation<'_>, line: &[String], matches: &ArgMatches) -> Out
     execute(call, common, line, matches, |_, report| report)
 }
 
-/// Prints warnings and errors, and returns the exit status.
 fn report_outcome(name: &str, outcome: Outcome) -> u8 {
     match outcome {
         Ok(report) => {
@@ -234,8 +225,7 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
     }
 }
 
-/// Connects to the cluster and runs the command on a new runtime. `finish_report` post-processes a successful report.
-/// Warns about broker sets (each a master and its slaves) that were not reached or have no slave in sync.
+/// Runs the command on a new runtime, and warns about broker sets that were not reached or have no slave in sync.
 fn execute(
     call: &Invocation<'_>,
     common: CommonArgs,
@@ -292,7 +282,6 @@ fn execute(
     outcome
 }
 
-/// Runs the command, and adds the warnings and unreached sets that `cx.reach` has collected to its report.
 async fn run_and_collect_warnings(
     spec: &CommandSpec,
     cx: &Context,
@@ -315,7 +304,6 @@ fn with_dry_run_plan(cx: &Context, report: Report) -> Report {
     }
 }
 
-/// Asks before something is destroyed.
 fn confirm(
     call: &Invocation<'_>,
     effect: &str,

@@ -4,16 +4,13 @@
 use crate::options::common_args::CommonArgs;
 use crate::syntax::command::Mode;
 
-/// Returns a warning for each given option that has no effect or is likely misunderstood. `mode` says how the command
-/// uses servers.
 pub(crate) fn ineffective_option_warnings(
     mode: Mode,
     common: &CommonArgs,
     command_line: &[String],
 ) -> Vec<String> {
     if let Mode::Endless(limit_option) = mode {
-        // The command runs until it is interrupted, unless `limit_option` or `--once` is given. A user who passes only
-        // `--timeout` probably expects that to end it.
+        // A user who gives `--timeout` without `limit_option` or `--once` probably expects it to end the command.
         let has_limit = command_line
             .iter()
             .any(|word| word.starts_with(limit_option) || word == "--once");

@@ -25,7 +25,6 @@ const EXEMPT: &[&str] = &[
     "broker/src/requests/outgoing/peers.rs",
 ];
 
-/// Source lines that are allowed to contain a flat name.
 const EXEMPT_LINES: &[&str] = &[
     // The suggested retry needs options that the noun-verb command lacks.
     "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp}",
@@ -35,7 +34,6 @@ const EXEMPT_LINES: &[&str] = &[
     "# Written by mqadmin electMaster",
 ];
 
-/// All files under these space-separated paths of the repository, except for `EXEMPT`.
 fn files(parts: &str) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
@@ -117,7 +115,6 @@ fn is_known(advice: &str) -> bool {
     !matches!(call.check_syntax(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
 }
 
-/// Describes each flat name in `text` that has a noun-verb replacement.
 fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();

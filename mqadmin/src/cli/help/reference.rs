@@ -1,8 +1,5 @@
 //! Generates `docs/reference/commands.md` from the declarations of `mqadmin`'s commands, and tests that the page is up
 //! to date.
-//!
-//! Commands have two forms: noun and verb (`topic list`), and *flat* single words (`topicList`), which are grouped into
-//! families.
 
 use std::fmt::Write as _;
 
@@ -72,7 +69,6 @@ fn option_table(options: &[&Arg]) -> String {
     table
 }
 
-/// The usage line: the command, its positional arguments and its required options.
 fn synopsis(name: &str, options: &[&Arg]) -> String {
     let mut line = name.to_owned();
     for arg in options {
@@ -86,7 +82,6 @@ fn synopsis(name: &str, options: &[&Arg]) -> String {
     line
 }
 
-/// The Markdown section of one command.
 fn command_section(name: &str, spec: &CommandSpec) -> String {
     let parser = spec.to_clap_as(name);
     let specific_args = parser
@@ -117,8 +112,6 @@ fn link(name: &str, label: &str) -> String {
     format!("[{label}](#{})", name.to_lowercase().replace(' ', "-"))
 }
 
-/// The whole page: an index, the common options, the noun-verb commands (`topic list`), and the flat ones
-/// (`topicList`).
 fn page() -> String {
     let mut page = format!(
         "{INTRODUCTION}\n<!-- Generated. To update it, run: {REGENERATE} -->\n\n| noun | verbs |\n|---|---|\n"
