@@ -1,8 +1,5 @@
-//! Diagnostic commands that only mini-MQ's brokers support: they list corrupt records, consumers whose subscriptions
+//! Diagnostic commands that only mini-MQ's brokers support: they list damaged records, consumers whose subscriptions
 //! differ from their group's, waiting long polls, and queue locks.
-//!
-//! A table column is `(heading, JSON field, cell)`. With an empty heading it appears only in JSON, and with an empty
-//! field name only in text.
 
 use clap::Args;
 use minimq_protocol::body::MessageQueue;

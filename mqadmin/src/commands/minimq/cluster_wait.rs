@@ -53,7 +53,6 @@ async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
     }
 }
 
-/// The reason why the cluster is not ready, or `None` if it is ready.
 async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize) -> Option<String> {
     let registered = match cx.list_brokers(args.cluster.as_deref()).await {
         Ok(registered) if registered.len() >= min_brokers => registered,
@@ -69,6 +68,5 @@ async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize)
     let mut brokers = states_of(cx, registered).await;
     // A broker that refuses our credentials is running, so it counts as ready.
     brokers.retain(|broker| broker.state != Health::NeedsAccount);
-    // Describe the problem of the first unhealthy broker, if there is one.
     brokers.iter().find_map(BrokerState::notice)
 }

@@ -21,7 +21,6 @@ fn parse_shell(name: &str) -> Result<Shell, String> {
     }
 }
 
-/// Generates the script that completes `commands`. The report holds the script twice: for JSON and for text output.
 pub(crate) fn script(args: &CompletionArgs, commands: impl Iterator<Item = Command>) -> Report {
     let mut root = Command::new("mqadmin").subcommands(commands);
     let mut text = Vec::new();

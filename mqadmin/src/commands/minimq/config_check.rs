@@ -97,7 +97,6 @@ fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
         .coloured_line(Colour::Green, good))
 }
 
-/// A program in the same folder as this one.
 fn sibling_program(name: &str) -> Result<PathBuf, Failure> {
     let current_exe = std::env::current_exe()
         .map_err(|error| Failure::io("cannot find this program's folder", error))?;
@@ -160,7 +159,6 @@ const MUST_MATCH: &[(&str, &str)] = &[
     ),
 ];
 
-/// A difference or a problem.
 struct Finding {
     what: String,
     why: &'static str,
@@ -238,7 +236,7 @@ fn find_problems(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec
             }
         }
     }
-    // Then check each broker by itself. A master has the broker id 0.
+    // A master has the broker id 0.
     for (member, table) in settings {
         let has_value = |key: &str, value: &str| {
             table

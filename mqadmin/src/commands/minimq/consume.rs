@@ -73,7 +73,6 @@ enum MessageFormat {
     Json,
 }
 
-/// Writes consumed messages.
 struct Output<'g> {
     path: Option<&'g str>,
     /// Created only when the first message is written, so that a command that fails early does not truncate an existing
@@ -128,7 +127,6 @@ impl<'g> Output<'g> {
         // Control characters are escaped, except in raw bodies that go to a file or a pipe.
         let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
-        // The argument `true` below includes the body in the line.
         let mut bytes = match self.message_format {
             MessageFormat::Body if is_on_terminal() => {
                 escaped(&String::from_utf8_lossy(message.body()))
@@ -172,11 +170,8 @@ impl<'g> Output<'g> {
     }
 }
 
-/// Validates the options, then reads in one of three ways: the newest messages (`--last`), a scan of each queue, or as
-/// a member of a group (`-g`).
 async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let topic = &args.topic;
-    // `--idle` requires `--group`.
     refuse_without(
         args.idle.is_some() && args.group.is_none(),
         "--idle",
@@ -196,7 +191,6 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         }
     }
     let mut output = Output::from_args(args, cx.form)?;
-    // Mark the result as incomplete if brokers that may have the topic are down.
     cx.record_unreached_sets_of_topic(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     for queue_data in route
@@ -347,7 +341,6 @@ async fn consume_as_group(
     Ok(output.finish()?.with_failures(failing))
 }
 
-/// Polls, writes and commits until `--max` messages are written or no message has come for `idle`.
 async fn copy_until_idle(
     consumer: &PullConsumer,
     topic: &str,

@@ -21,7 +21,7 @@ use crate::queries::dead_letters::{
 };
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Maximum number of characters of an error in a table cell.
+/// In characters.
 const ERROR_WIDTH: usize = 120;
 const DEFAULT_MAX: usize = 100;
 
@@ -88,7 +88,6 @@ pub(crate) struct ShowArgs {
     max: usize,
 }
 
-/// Each column is `(heading, JSON field, cell)`. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<Letter>] = &[
     ("#Since", "stored", |letter| {
         formatted_cell(letter.stored_ms, text::time_or_na(letter.stored_ms))
@@ -126,7 +125,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             let why = "a selection and --max need a group, as in `mqadmin dlq list GROUP`";
             return Err(Failure::Usage(why.to_owned()));
         }
-        // Brokers that are down may have dead letters too. This makes the command report them, and exit as incomplete.
+        // Brokers that are down may have dead letters too.
         cx.record_all_unreached_sets(Needs::AnyMember).await?;
         let (counts, failures) = counts_by_group(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
@@ -161,7 +160,6 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
         .with_failures(unhandled.failures))
 }
 
-/// Prints the oldest of the selected dead letters with their bodies and properties.
 pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     let group = &args.group;
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
@@ -247,7 +245,6 @@ pub(crate) async fn replay_or_discard(
     handling: DeadLetterAction,
 ) -> Outcome {
     let (group, selection) = (&args.group, &args.selection);
-    // Require exactly one of `--all` and a selection. `is_all` means that no selecting option was given.
     if selection.is_all() != args.all {
         return Err(Failure::Usage(
             "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),

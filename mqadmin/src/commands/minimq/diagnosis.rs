@@ -1,5 +1,5 @@
-//! `mqadmin clusterDiagnose`, also called `cluster health`: shows the nodes of a cluster and its problems (*findings*),
-//! with their reasons and remedies. *Failures* are the checks that could not be made.
+//! `mqadmin clusterDiagnose`, also called `cluster health`: prints the nodes of a cluster and the findings of
+//! `queries::diagnosis`.
 
 use clap::Args;
 use serde_json::json;
@@ -54,7 +54,6 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
                 "severity": match finding.severity { Severity::Error => "error", Severity::Warning => "warning" },
                 "kind": finding.kind, "what": finding.subject, "reason": finding.reason, "remedy": finding.remedy,
             });
-            // The finding names a message that keeps a consumer group from advancing.
             if let Some(Blocker { queue, offset, id, keys }) = &finding.blocker {
                 json["message"] = json!({
                     "group": finding.group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
@@ -64,7 +63,6 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             json
         })
         .collect();
-    // The table of nodes is printed only for a person at a terminal. The JSON output always has its data.
     let report = if dialect::is_plain_mode() {
         node_table::text_report(&state).line("")
     } else {

@@ -1,10 +1,7 @@
-//! The commands for named message filters. Deploying stores a WebAssembly module at the brokers as the next version of
-//! a name. Attaching makes a consumer group receive only those messages of a topic that such a module, or a `--where`
-//! expression, keeps.
+//! The commands that deploy and attach filters.
 //!
-//! Every command concerns all broker sets (each a master and its slaves), and first registers that expectation with its
-//! `Context`, so that it exits with status 4 if a set has no running member. "Missed" sets are those at which a request
-//! has failed.
+//! Every command concerns all broker sets, so it exits with status 4 if a set has no running member. *Missed* sets are
+//! those at which a request has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -196,15 +193,13 @@ fn describe_error_policy(policy: &str) -> String {
     format!("If the filter fails, {effect}.")
 }
 
-/// Parses `--on-error`, which must be one of [`FilterAttachment::ON_ERROR`].
 fn on_error(text: &str) -> Result<&'static str, WrongValue> {
     let known = FilterAttachment::ON_ERROR;
     let found = known.iter().copied().find(|policy| *policy == text);
     found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
 }
 
-/// Waits until the change has spread through the catalog (the cluster-wide store of settings), if there is one, and
-/// reports it.
+/// Waits until the change has spread through the catalog, if there is one, and reports it.
 ///
 /// The report lists the brokers that have the change, not only those that missed it. The name servers forget a broker
 /// that has been down for long, so only the operator can notice that it is absent.
@@ -329,8 +324,6 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if let Some(policy) = args.on_error {
         policy.clone_into(&mut attachment.on_error);
     }
-    // Collect hints on likely mistakes: an unknown group, and the result of trying the expression on the topic's
-    // messages.
     let group_warning = unknown_group_warning(cx, &deployed, group).await;
     let trial = match &args.condition {
         Some(condition) => Some(Trial::run(cx, condition, topic).await),
@@ -339,7 +332,6 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     let mut remarks = Vec::from_iter(trial.iter().map(Trial::summary));
     remarks.extend(trial.iter().flat_map(Trial::hints));
     remarks.extend(group_warning.clone());
-    // Print progress while the filter servers compile the module, until this guard is dropped.
     let progress = deployed
         .find(&attachment.name, attachment.version)
         .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
@@ -477,8 +469,6 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
         .collect()
 }
 
-/// Each column is (heading, JSON name, cell). Without a heading it appears only in JSON, and without a name only in
-/// text.
 const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
     ("#Group", "group", |row| {
         plain_cell(&*row.totals.attachment.group)
@@ -520,8 +510,6 @@ const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
     ("", "log", |row| plain_cell(notes_json(&row.totals.log))),
 ];
 
-/// The table of attachments, followed by notices: modules that are still compiling, filters whose failure may block a
-/// queue, and mismatches between an expression and the messages that it has seen.
 pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
     let compiling = rows.iter().filter(|row| row.totals.compiling).map(|row| {
         let attachment = &row.totals.attachment;

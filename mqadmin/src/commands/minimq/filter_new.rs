@@ -103,11 +103,9 @@ fn language(text: &str) -> Result<Language, WrongValue> {
     variant(text).map_err(|_| WrongValue(format!("is {expected}, not {text:?}")))
 }
 
-/// The files and build steps of a starter project.
 struct Template {
     /// Path and content of each file. The first file has the filter's source.
     files: Vec<(&'static str, String)>,
-    /// The shell commands that build the WebAssembly module.
     build_commands: Vec<String>,
     module_path: String,
 }

@@ -1,8 +1,7 @@
-//! `filterList` and `filterPush`, which talk directly to filter servers: the servers that run WebAssembly message
-//! filters for a broker's consumers.
+//! `filterList` and `filterPush`, which talk directly to filter servers.
 //!
-//! A filter reaches a filter server in one of two ways. A consumer (or `filterPush`) uploads it directly, or an
-//! operator *deploys* it to the brokers and *attaches* it to a group and topic.
+//! A consumer or `filterPush` uploads a filter directly to a filter server. Deployed filters reach it through the
+//! brokers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -19,7 +18,6 @@ use crate::queries::body_text::json_of;
 use crate::queries::overview::{filter_servers, size};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Printed after `filterPush`, to say which consumers it does not affect.
 const UNAFFECTED_CONSUMERS_NOTE: &str = "This does not affect consumers that upload a filter, which keep their own, or those that subscribe without one. \
                           To filter for all members of the group, use `mqadmin filter deploy` and `filter attach`.";
 
@@ -75,7 +73,6 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
         Some(name) => name.to_owned(),
         None => format!("minimq.wasm.x{:08x}x{}", body_crc(&module), module.len()),
     };
-    // Make the command report an incomplete result if a broker that may have the topic is down.
     cx.record_unreached_sets_of_topic(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
     let (mut accepted_by, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
@@ -175,7 +172,7 @@ struct FilterRow {
     filter: Option<FilterStats>,
 }
 
-/// Each column is (heading, JSON key, cell). The keys are empty because `list` builds its JSON separately.
+/// The JSON keys are empty because `list` builds its JSON separately.
 const LIST_COLUMNS: &[Column<FilterRow>] = &[
     ("#Filter Server", "", |row| plain_cell(&*row.addr)),
     ("#Broker", "", |row| plain_cell(&*row.broker)),

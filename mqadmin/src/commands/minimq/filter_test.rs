@@ -101,7 +101,6 @@ impl TestedFilter {
     }
 }
 
-/// A filter under test, with the counts of its verdicts and its run times.
 struct FilterRun {
     /// The file, `NAME@VERSION`, or the expression.
     name: String,
@@ -118,8 +117,7 @@ struct FilterRun {
 const KEPT: &str = "kept";
 
 impl FilterRun {
-    /// Loads and compiles a module. `file_or_name` is a path if that file exists or if it contains `.` or `/`;
-    /// otherwise it names a deployed filter.
+    /// `file_or_name` is a path if that file exists or if it contains `.` or `/`; otherwise it names a deployed filter.
     async fn load(
         cx: &Context,
         args: &FilterTestArgs,
@@ -161,7 +159,7 @@ impl FilterRun {
         self.kept + self.dropped + self.failed
     }
 
-    /// Passes a message to the filter and counts the verdict, which it returns: `"kept"`, `"dropped"` or `"failed"`.
+    /// Counts the verdict, and returns it: `"kept"`, `"dropped"` or `"failed"`.
     fn evaluate(
         &mut self,
         message_label: impl Fn() -> String,
@@ -187,7 +185,6 @@ impl FilterRun {
         word
     }
 
-    /// Returns the results as JSON, and as text: a summary line, then one line for each listed failure.
     fn report(&mut self) -> (serde_json::Value, Vec<String>) {
         let (p50, p99) = (self.quantile_micros(0.5), self.quantile_micros(0.99));
         let (kept, dropped, failed) = (self.kept, self.dropped, self.failed);
@@ -236,8 +233,7 @@ impl FilterRun {
         lines
     }
 
-    /// Returns a warning for each parameter that the filter never read. Such a parameter is often misspelt, and the
-    /// filter then silently uses its default.
+    /// A parameter that the filter never read is often misspelt, and the filter then silently uses its default.
     fn parameter_warnings(&self) -> impl Iterator<Item = String> {
         let unread = self.filter.summary().unread_parameters.into_iter();
         unread.map(|parameter| format!("{} never read the parameter {parameter}", self.name))
@@ -253,7 +249,6 @@ impl FilterRun {
     }
 }
 
-/// The filter of `--against`, and where it differs.
 struct Comparison {
     other: FilterRun,
     differing: u64,
@@ -301,7 +296,6 @@ impl Comparison {
 impl FilterTestArgs {
     fn check(&self) -> Result<(), Failure> {
         let lacks_module = self.module.is_none() && self.against.is_none();
-        // Each call fails if its condition holds, with an error saying that the option needs the last argument.
         refuse_without(
             lacks_module && !self.parameters.is_empty(),
             "--param",
@@ -331,7 +325,6 @@ impl FilterTestArgs {
     }
 }
 
-/// Loads the filters, runs them on each message of the file or topic, and reports the verdicts.
 async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     args.check()?;
     let max_messages = args.max;
@@ -396,7 +389,6 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
                 let scan = QueueScan::within(cx, queue, args.period.validated_range()?).await?;
-                // The callback returns whether to continue the scan.
                 scan.run(cx, |message| {
                     if tested.total() >= max_messages {
                         return Ok(false);

@@ -54,7 +54,6 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
         0 => i64::MAX,
         limit => limit,
     };
-    // If a broker of the topic cannot be reached, the command reports its result as incomplete.
     cx.record_unreached_sets_of_topic(topic).await?;
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
@@ -64,7 +63,6 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
         resume: args.resume.as_deref().unwrap_or_default(),
     };
     let bar = terminal::bar("{bar:40} {human_pos} of {human_len} messages searched, {eta} left");
-    // Returns whether the search should continue.
     let on_progress = |examined: i64, total: i64| {
         bar.set_length(total as u64);
         bar.set_position(examined as u64);
@@ -78,7 +76,6 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
     let found = search.run(cx, render, on_progress).await;
     bar.finish_and_clear();
     let found = found?;
-    // Why the search stopped early: the value for the JSON output, and the phrase for the text output.
     let stop = found.stop.map(|stop| match stop {
         Stop::Max => ("max", format!("at --max {max}")),
         Stop::Limit => ("limit", format!("at --limit {limit}")),

@@ -1,9 +1,7 @@
 //! `mqadmin importMetadata`: creates the topics and groups in a file written by `exportMetadata`, ours or Apache
 //! RocketMQ's.
 //!
-//! If the cluster has a *catalog* (a cluster-wide store of settings at the name servers), each entry is sent to one
-//! master, the *proposer*, which writes it to the catalog. Otherwise it is sent to the master of each broker *set* (a
-//! master and its slaves).
+//! With a catalog, each entry is sent to the proposer. Without one, it is sent to the master of each set.
 
 use std::slice;
 use std::sync::Arc;
@@ -29,7 +27,6 @@ use crate::queries::placements::{TopicBySet, read_auto_created, read_from_catalo
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Maximum number of failures listed in the report.
 const MAX_LISTED_FAILURES: usize = 20;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -116,8 +113,7 @@ fn divide_queues(queues: &mut i32, masters: usize) {
     }
 }
 
-/// Warns about or refuses a change to `topic` that could do harm, such as removing queues or shortening retention.
-/// `sets` are the broker sets that get the topic: their names with a catalog, and their masters' addresses without one.
+/// `sets` are the sets that get the topic: their names with a catalog, and their masters' addresses without one.
 async fn check_risks(
     cx: &Context,
     catalog: Option<&CatalogView>,
@@ -149,7 +145,6 @@ async fn import_topic_at_master(
     Ok(cx.admin.create_full_topic(addr, topic).await?)
 }
 
-/// Checks the risks, then creates or updates the topic at all `sets` with one request to the catalog.
 async fn import_topic_via_catalog(
     cx: &Context,
     catalog: &CatalogView,
@@ -183,8 +178,6 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             .sets_in(catalog)
             .filter(|set| catalog.is_active(set))
     }));
-    // Choose the masters to send to, and count the sets that share the queues. With a catalog, one master (the
-    // proposer) takes all requests, for the sets that accept new topics.
     let (recipients, set_count) = match catalog {
         Some(_) if active_sets.is_empty() => return Err(no_active_set()),
         Some(catalog) => (slice::from_ref(&catalog.proposer), active_sets.len()),
@@ -205,11 +198,10 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             &mut Arc::make_mut(&mut group.base).retry_queue_nums,
             set_count,
         );
-        // In a request, an attribute to set is written as `+key`.
         group.extras.attributes = prefixed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
-    // Send all topics and then all groups to each recipient. A refused entry does not stop the others.
+    // A refused entry does not stop the others.
     let (answers, mut error_lines) = cx
         .fan_out(recipients, |addr| async move {
             let existing_topics = &cx.admin.full_topics(addr).await?.topic_config_table;

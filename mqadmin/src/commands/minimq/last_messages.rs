@@ -11,7 +11,6 @@ use crate::queries::selection::Selection;
 /// Upper limit of `--last`, because the messages are sorted in memory.
 const MAX_LAST: usize = 10_000;
 
-/// Returns the newest `count` messages of `topic` that match `selection`.
 pub(super) async fn newest(
     cx: &Context,
     topic: &str,
@@ -20,8 +19,6 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max_matches =
         check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
-    // The search runs from the newest message backwards. It may examine any number of messages (`limit`), and does not
-    // continue an earlier search (`resume`).
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,
@@ -29,6 +26,5 @@ pub(super) async fn newest(
         limit: i64::MAX,
         resume: "",
     };
-    // The closures keep each match unchanged, and never stop the search early.
     search.run(cx, |message| message, |_, _| true).await
 }

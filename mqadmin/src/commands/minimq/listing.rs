@@ -1,8 +1,5 @@
 //! List commands that Apache RocketMQ's mqadmin lacks: the key-value pairs of a name server namespace, consumer groups,
 //! and ACL accounts.
-//!
-//! A table column is `(heading, JSON field, cell)`. With an empty heading it appears only in JSON, and with an empty
-//! field name only in text.
 
 use std::time::Duration;
 
@@ -78,7 +75,6 @@ async fn list_key_values(cx: &Context, args: &KvListArgs) -> Outcome {
     ))
 }
 
-/// Lists the non-system groups with their state and lag.
 async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     let (groups, failures) = lag::read(cx, masters, Scope::All).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
@@ -92,7 +88,6 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
         ("#Members", "", |group| plain_cell(group.members.len())),
         ("#Lag", "", |group| plain_cell(group.total.messages)),
     ];
-    // Lag time, trend and rates. `true` shows them in the text output.
     columns.extend(lag_details(true));
     columns.push(("#Topics", "", |group| {
         let topics = group
@@ -107,7 +102,6 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     Ok(Report::default().with_failures(failures).screen_columns(
         &groups,
         &columns,
-        // These columns may be dropped on a narrow terminal.
         &["#Topics", "#Members"],
     ))
 }

@@ -18,7 +18,6 @@ use crate::output::text;
 
 const MAX_LINE_BYTES: u64 = 64 << 20;
 
-/// A message as described by a line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MessageSpec {
     pub(crate) topic: Option<String>,
@@ -54,12 +53,11 @@ const ALSO_RESERVED: &[&str] = &[
     FILTER_FAILED_AT,
 ];
 
-/// Whether clients or brokers set a property themselves.
 pub(crate) fn is_reserved(name: &str) -> bool {
     name::RESERVED.contains(&name) || ALSO_RESERVED.contains(&name)
 }
 
-/// Opens a file; `-` means standard input.
+/// `-` means standard input.
 fn open(path: &str) -> Result<Box<dyn Read>, Failure> {
     if path == "-" {
         return Ok(Box::new(std::io::stdin()));
@@ -68,7 +66,6 @@ fn open(path: &str) -> Result<Box<dyn Read>, Failure> {
     Ok(Box::new(file))
 }
 
-/// Reads up to `max_bytes` bytes, without decoding them as text.
 pub(crate) fn read_whole(path: &str, max_bytes: u64) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     open(path)?
@@ -198,7 +195,6 @@ impl MessageSpec {
         Ok(())
     }
 
-    /// Creates the message for `topic`.
     pub(crate) fn into_message(self, topic: &str) -> Message {
         let mut message = Message::new(topic, self.body)
             .flag(self.flag)

@@ -1,17 +1,5 @@
-//! The `mqadmin` commands that mini-MQ adds to those of Apache RocketMQ. Each has a one-word name, such as `send`. The
-//! sibling module `nouns` gives many of them a two-word alias, such as `topic produce`.
-//!
-//! - Sending: `send`, with its helpers `send_input`, `send_pipeline` and `send_speed`.
-//! - Reading messages: `consume`, `tail`, `find`, `last_messages` (`--last N`) and `message_files` (JSON lines).
-//! - Managing delivery: `dead_letters`, `timers` (scheduled messages), `queue_offset` and `quotas`.
-//! - WebAssembly message filters: `filter_*`, `wasm` (runs them locally) and `compile_notice` (progress output).
-//! - Inspecting a cluster: `status`, `diagnosis`, `broker_internals`, `listing` (groups, accounts and key-value pairs)
-//!   and `cluster_wait` (waits until it is healthy).
-//! - Configuration: `cluster_file` (declarative YAML), `config_check`, and `import_metadata` with its validator
-//!   `metadata_check`.
-//! - Stored data: `backup`, `retention`, and `store_files` and `archive_files`, which read a broker's store and its
-//!   long-term storage directly.
-//! - Shell completion: `completion`.
+//! The flat commands that mini-MQ adds to those of Apache RocketMQ. `nouns` gives many of them a two-word alias, such
+//! as `topic produce` for `send`.
 
 pub(crate) mod archive_files;
 pub(crate) mod backup;

@@ -72,7 +72,6 @@ pub(crate) struct SetQueueOffsetArgs {
 }
 
 impl GroupInQueue {
-    /// Reads the group's current state in the queue.
     async fn position(&self, cx: &Context) -> Result<Position<'_>, Failure> {
         Position::read(cx, &self.group, &self.topic, &self.broker, self.queue_id).await
     }
@@ -109,7 +108,7 @@ pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChang
         "from": from, "to": to, "online": position.has_members, "id": id,
     });
     let effect = match position.has_members {
-        // The group receives single messages (POP), so its position is kept by the broker, not by a consumer.
+        // In receive mode the broker keeps the group's position, not a consumer.
         true if position.uses_pop => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",

@@ -54,7 +54,6 @@ pub(crate) struct UpdateAccountQuotaArgs {
     pub(crate) attributes: String,
 }
 
-/// Each column is `(text heading, JSON field name, cell function)`. An empty heading means JSON only.
 const COLUMNS: &[Column<Quota>] = &[
     ("#Broker Name", "broker", |quota| {
         formatted_cell(&*quota.broker, quota.broker_label())
@@ -89,8 +88,8 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
         quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {
         let cluster = args.target.cluster.as_deref();
-        // The result is unused. `masters` also reports each broker name that has no master, which tells the user that
-        // the list is incomplete.
+        // The result is unused. `masters` also reports each set that has no master, which tells the user that the list
+        // is incomplete.
         cx.masters(cluster).await?;
         let registered = cx.list_brokers(cluster).await?;
         let addrs: Vec<String> = registered

@@ -1,6 +1,5 @@
-//! `purgeTopic`, and the commands that inspect and maintain a broker's archive: the folder or S3 bucket to which it
-//! copies messages, in segments, for long retention. An orphan is an object in the archive that the broker does not
-//! use.
+//! `purgeTopic`, and the commands that inspect and maintain a broker's archive. An *orphan* is an object in the archive
+//! that the broker does not use.
 
 use clap::Args;
 use minimq_protocol::body::{ArchiveOrphans, ArchiveStatus, TopicRetention};
@@ -160,8 +159,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // If some brokers are not reached, `mqadmin` suggests this command for a retry. It has an absolute time, so that
-    // the retry purges no newer messages.
+    // The suggested retry has an absolute time, so that it purges no newer messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
@@ -218,7 +216,6 @@ fn time_cell(ms: Option<i64>) -> Cell {
     formatted_cell(ms, ms.map_or("-".to_owned(), text::time_or_na))
 }
 
-/// The columns of `archiveStatus`: heading, JSON key and cell. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<TopicRetention>] = &[
     ("#Topic", "topic", |retention| {
         plain_cell(retention.topic.as_str())

@@ -1,5 +1,5 @@
-//! `mqadmin send` (`topic produce`): validates the options, sends messages from arguments, a file or a pipe, and
-//! reports the result. With `--count` it is a simple benchmark.
+//! `mqadmin send` (`topic produce`): sends messages from arguments, a file or a pipe. With `--count` it is a simple
+//! benchmark.
 
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
@@ -27,7 +27,6 @@ use crate::output::{terminal, text};
 use crate::queries::brokers::config;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Maximum number of message ids in the report.
 const MAX_REPORTED_IDS: usize = 1000;
 /// The number of delay levels that a broker has by default.
 const DEFAULT_DELAY_LEVELS: i32 = 18;
@@ -58,7 +57,6 @@ struct SendArgs {
     /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default: line]
     #[arg(long, value_parser = variant::<Framing>)]
     each: Option<Framing>,
-    // The options that apply to every message, such as key, tag and delay.
     #[command(flatten)]
     envelope: Envelope,
     /// The broker's name, in file order
@@ -118,7 +116,6 @@ fn random_text(len: usize) -> String {
     String::from_iter((0..len).map(|index| char::from(b'!' + (random.hash_one(index) % 94) as u8)))
 }
 
-/// The bar is hidden if the messages are just the arguments, or if the user types them.
 fn progress_bar(source: &Source) -> ProgressBar {
     let is_useful = match source {
         Source::Arguments { bodies, count } => *count > bodies.len(),
@@ -418,8 +415,7 @@ struct SendSummary {
 }
 
 impl SendSummary {
-    /// Counts the outcome of one send. `None` means that the message was not attempted, because an earlier message had
-    /// failed.
+    /// `None` means that the message was not attempted, because an earlier message had failed.
     fn record(&mut self, outcome: Option<Result<SendReceipt, Error>>) {
         match outcome {
             None => self.failed += 1,

@@ -1,8 +1,5 @@
 //! Reads the input of `mqadmin send` and turns it into messages. Reading has its own thread, so that waiting on an open
 //! pipe does not delay the messages already read.
-//!
-//! The `Envelope` holds the options that apply to every message, such as key, tag and delay. A `MessageOrigin` is the
-//! id and source queue of a message that was exported as JSON; it is empty for other input.
 
 use std::iter;
 use std::path::Path;
@@ -28,7 +25,7 @@ const MAX_BODY: u64 = 64 << 20;
 
 type NumberedLine = Result<(u64, Vec<u8>), Failure>;
 type ReadResult = Result<(Message, MessageOrigin), Failure>;
-/// The messages that the reader thread produces. An error, if any, is the last item.
+/// An error, if any, is the last item.
 pub(super) type Messages = mpsc::Receiver<ReadResult>;
 
 /// What one message of a file is.
@@ -112,7 +109,6 @@ pub(super) struct Input {
     pub(super) topic: String,
     pub(super) source: Source,
     pub(super) envelope: Envelope,
-    /// The properties of `envelope`, parsed into names and values.
     pub(super) properties: Vec<(String, String)>,
 }
 

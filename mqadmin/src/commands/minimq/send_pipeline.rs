@@ -11,7 +11,7 @@ use minimq_protocol::hash::java_string_hash;
 use super::send_speed::SendSpeed;
 use crate::connection::context::Context;
 
-/// The identity and source queue of an exported message, from its line of `consume --each json`.
+/// The identity and source queue of a message that `consume --each json` has exported. Empty for other input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MessageOrigin {
     pub(crate) id: Option<String>,
@@ -33,7 +33,6 @@ impl MessageOrigin {
     }
 }
 
-/// Sends chunks of messages to one topic, preserving their order within each queue.
 pub(crate) struct TopicSender<'g> {
     pub(crate) cx: &'g Context,
     pub(crate) producer: &'g Producer,
@@ -43,7 +42,6 @@ pub(crate) struct TopicSender<'g> {
     pub(crate) queues: Option<Vec<MessageQueue>>,
     /// Queues in which a send has failed. They get no more messages, which would overtake the failed one.
     pub(crate) failed_queues: BTreeSet<MessageQueue>,
-    /// Collects the sizes and latencies of successful sends.
     pub(super) speed: &'g RefCell<SendSpeed>,
 }
 
@@ -54,7 +52,6 @@ impl TopicSender<'_> {
         &mut self,
         messages: Vec<(Message, MessageOrigin)>,
     ) -> Result<Vec<Option<Result<SendReceipt, Error>>>, Error> {
-        // Look up the topic's queues when the first exported message needs them.
         if let (None, None, Some((first, _))) = (
             &self.queues,
             &self.fixed_queue,

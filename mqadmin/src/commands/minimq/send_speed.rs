@@ -8,7 +8,6 @@ use serde_json::json;
 use crate::output::report::Report;
 use crate::output::text;
 
-/// The width of a histogram's bucket.
 const BUCKET_MICROS: u128 = 10;
 
 /// Measures the sends that have succeeded.

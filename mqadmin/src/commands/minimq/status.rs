@@ -1,9 +1,5 @@
 //! One-screen overviews of a cluster: `mqadmin status` shows its servers and the groups that lag most, and `top` keeps
 //! refreshing the brokers and groups.
-//!
-//! Each table column is a tuple of text heading, JSON key and cell function. An empty heading omits the column from
-//! text output, and an empty key omits it from JSON. *Terminal style* (`dialect::is_plain_mode`, for its plain words)
-//! is the output format for people at a terminal, as opposed to scripts.
 
 use std::time::Duration;
 
@@ -109,8 +105,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// The columns for text output. The last one, the replication lag, is omitted if there are no slaves. The dispatch lag
-/// is omitted in terminal style.
+/// The last column, the replication lag, is omitted if there are no slaves.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -118,7 +113,6 @@ fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     columns
 }
 
-/// Columns that are left out on a narrow screen.
 pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
 /// The `count` groups that lag most, and error lines for what could not be read.
@@ -126,7 +120,6 @@ async fn most_lagging_groups(
     cx: &Context,
     count: usize,
 ) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
-    // Make the exit status show an incomplete result if any broker set lacks a master.
     cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
@@ -234,7 +227,6 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
         ..
     } = &state;
     let brokers = Vec::from_iter(state.registered().iter().map(|node| node.broker.clone()));
-    // Collect a notice for each unhealthy server.
     let non_brokers = name_servers
         .iter()
         .map(|server| (&server.addr, &server.state))
@@ -293,8 +285,8 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
-    // If the cluster consists of nodes (processes that run all server roles), terminal style shows only the table of
-    // nodes, without separate tables of name servers and filter servers.
+    // A node runs all roles, so a terminal needs no separate tables of name servers and filter servers for a cluster of
+    // nodes.
     let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
     let mut report = match dialect::is_plain_mode() {
         true if shows_role_tables => node_table::text_report(state)

@@ -1,6 +1,5 @@
 //! `storeVerify` and `storeDump`, which read a broker's store directly from disk. The first checks the commit log, the
-//! journal (the metadata changes in that log), the consume queues and the index; each inconsistency is a *finding*. The
-//! second prints the records.
+//! journal, the consume queues and the index; each inconsistency is a *finding*. The second prints the records.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -156,7 +155,7 @@ fn verify(store: &Store) -> Outcome {
         .chain(listed_other_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // `damage` returns the others, the real corruption: a capped list, and their total.
+    // `damage` returns the others, the real damage: a capped list, and their total.
     let (corruption, corruption_total) = report.findings.damage();
     let corruption: Vec<String> = corruption
         .iter()
@@ -224,8 +223,8 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // Corruption in the journal can keep a broker from starting. If a corrupt range is a journal record, or is too
-    // corrupt to tell, but the journal check has found no gap, say that a start is safe.
+    // Damage in the journal can keep a broker from starting. If a damaged range is or may be a journal record, but the
+    // journal check has found no gap, say that a start is safe.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)
@@ -310,7 +309,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
         return Err(failure);
     }
     let mut out = Report::already_printed();
-    // Report the corrupt ranges, and a torn write at the end of the log (`cut`).
+    // `cut` is a torn write at the end of the log.
     if let Some(report) = report {
         for range in &report.damaged {
             out = out.with_failure(format!(

@@ -24,9 +24,7 @@ use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
 /// How long a broker may hold a pull. A hung broker is noticed only after this time.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after a failed pull.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// Limit of the number of queues.
 const MAX_QUEUES: usize = 4096;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -34,7 +32,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
     confirmation: None,
-    // The command runs until it is interrupted, unless `--max` is given.
     run: &Run::in_mode(Mode::Endless("--max"), tail),
 }];
 
@@ -61,7 +58,7 @@ fn is_permanent(error: &Error) -> bool {
     matches!(error, Error::Refused { .. }) && error.refusal_kind().is_none()
 }
 
-/// Long-polls a queue once. Returns the queue, the next offset, the messages, and the error if the pull failed.
+/// Returns the queue, the next offset, the messages, and the error if the pull failed.
 async fn pull(
     cx: &Context,
     queue: MessageQueue,
@@ -81,7 +78,6 @@ async fn pull(
         .await;
     match pulled {
         Ok(pulled) => {
-            // At the end of the queue the offset does not change.
             let next = match pulled.status {
                 PullStatus::NothingNew => offset,
                 _ => pulled.next_offset,
@@ -150,7 +146,6 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     if max_messages == Some(0) {
         return Ok(Report::already_printed());
     }
-    // Print the current batch, wait for any queue's pull to return, and start that queue's next pull.
     loop {
         if let Some(warning) = selection.take_warning() {
             warn(&format!("mqadmin tail: {warning}"));
@@ -166,7 +161,6 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                     }
                 }
             }
-            // `true` includes the body.
             let line = message_line(&message, true);
             let mut report = Report::new(message_json(&message));
             report = if message.attempts() > 0 {

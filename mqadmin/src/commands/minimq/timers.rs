@@ -1,4 +1,4 @@
-//! `timerList` and `timerRecall`: list and cancel timed messages, which a broker holds back until their delivery time.
+//! `timerList` and `timerRecall`: list and cancel timed messages.
 
 use clap::Args;
 use minimq_protocol::body::WaitingMessage;
@@ -13,7 +13,6 @@ use crate::output::text;
 use crate::queries::timers::fetch_timed_messages;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// Upper limit of `--max`.
 const MAX_LISTED: usize = 100_000;
 /// Maximum number of messages that one command recalls by key. It is just below a broker's limit for lookups by key.
 const MAX_RECALLED: usize = 1000;
@@ -61,7 +60,6 @@ pub(crate) struct TimerRecallArgs {
     handle: Option<String>,
 }
 
-/// Each column is `(heading, JSON field, cell)`. A column without a heading appears only in JSON.
 const COLUMNS: &[Column<WaitingMessage>] = &[
     ("#Due", "due", |message| {
         formatted_cell(message.due_timestamp, text::time(message.due_timestamp))
@@ -92,8 +90,6 @@ const COLUMNS: &[Column<WaitingMessage>] = &[
 
 pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     let max = args.max;
-    // A broker set (a master and its slaves) that is down may have timed messages too. Recording such sets makes the
-    // command report them, and exit as incomplete.
     cx.record_unreached_sets_of_topic(&args.topic).await?;
     // Ask for one extra message, to learn whether the list is complete.
     let (mut messages, error_lines) =
@@ -107,8 +103,6 @@ pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
         .with_failures(error_lines))
 }
 
-/// Recalls the message given by `--handle`, or all of a topic's timed messages with `--key`. A *recall handle* is the
-/// token that identifies a timed message to its broker.
 pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let mut searched_brokers_hint = None;
     // A handle is `None` for a message that cannot be recalled.
@@ -166,7 +160,6 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             Err(failure) => failures.push(failure),
         }
     }
-    // If nothing was recalled, the whole command fails.
     if let Some(failure) = failures.pop_if(|_| recalled.is_empty()) {
         return Err(failure);
     }

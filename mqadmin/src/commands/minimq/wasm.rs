@@ -11,7 +11,6 @@ pub(super) use engine::LocalFilter;
 /// Maximum size of a module file. It is higher than the limit of any filter server.
 const MAX_MODULE_BYTES: u64 = 16 << 20;
 
-/// A line that a filter has logged.
 pub(crate) struct LogLine {
     /// Identifies the message that the filter was evaluating.
     pub(super) message: String,
@@ -71,13 +70,11 @@ mod engine {
     use crate::commands::minimq::compile_notice::CompileProgress;
     use crate::failure::Failure;
 
-    /// A compiled module and its present instance.
     pub(crate) struct LocalFilter {
         filter: Arc<Filter>,
         context: FilterContext,
         /// The filter's parameters, once `observed_with` has set them.
         deployment: Option<Arc<Deployment>>,
-        /// Records the filter's log lines, and which parameters it reads.
         observer: Arc<Observer>,
         instance: Option<Instance>,
     }
@@ -134,9 +131,7 @@ mod engine {
             }))
         }
 
-        /// Runs the filter, and returns whether it keeps the message.
         pub(crate) fn keeps(&mut self, message: &MessageView) -> Result<bool, String> {
-            // Reuse the instance, unless it can no longer be used.
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,
                 None => instantiate(&self.filter, self.context.clone(), self.deployment.clone())

@@ -1,9 +1,4 @@
-//! The subcommands of `mqadmin archive`, which inspect and maintain the archive: the messages that brokers have copied
-//! to a folder or to S3.
-//!
-//! Commands have the form `mqadmin NOUN VERB`. Each verb here reuses a single-word (*flat*) command:
-//! `Verb::Alias("list", "archiveList")` makes `archive list` run `archiveList`. `describe` is not a plain alias,
-//! because it takes the topic as a positional argument.
+//! The verbs of `mqadmin archive`.
 
 use clap::Args;
 

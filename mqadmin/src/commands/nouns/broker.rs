@@ -1,6 +1,4 @@
-//! The verbs of `mqadmin broker`, which show and change one broker or one broker set (a master and its slaves). A
-//! `Verb::Alias` runs the one-word command that it names. "Keys" are configuration keys, and a key's origin is where
-//! its value was set.
+//! The verbs of `mqadmin broker`, which show and change one broker or one broker set.
 
 use clap::Args;
 use serde_json::json;

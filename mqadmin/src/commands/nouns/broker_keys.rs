@@ -1,6 +1,6 @@
 //! Shows and changes the configuration keys of brokers, for `broker describe`, `broker alter` and `cluster alter`. A
-//! change is either local (each broker stores it on its own disk) or goes into the catalog, the cluster-wide store of
-//! settings, from which later brokers get it too.
+//! change is either local (each broker stores it on its own disk) or goes into the catalog, from which later brokers
+//! get it too.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,6 @@ use crate::queries::settings::Settings;
 use crate::queries::topics::RETENTION_KEYS;
 use crate::syntax::command::Outcome;
 
-/// Which keys the text of `broker describe` lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyListing {
     All,
@@ -43,7 +42,6 @@ pub(super) async fn describe(
     let (configs, _) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
-    // Origins are shown only for a single broker.
     let [(addr, text)] = &configs[..] else {
         return Ok((config_report(configs, &[]), None));
     };
@@ -120,8 +118,7 @@ async fn outdated_broker<'c>(
         match answer {
             Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
             Err(error) if is_unsupported_request(&error) => return Ok(Some(addr)),
-            // The proposer, the master that submits the change to the catalog, is unreachable. Other brokers may be
-            // down.
+            // The proposer must answer. Other brokers may be down.
             Err(error) if *addr == catalog.proposer => return Err(error.into()),
             _ => {}
         }
@@ -129,7 +126,6 @@ async fn outdated_broker<'c>(
     Ok(None)
 }
 
-/// Writes each key to the catalog, and waits until the masters have applied it.
 async fn alter_catalog(
     cx: &Context,
     target: &Target,
@@ -177,7 +173,7 @@ async fn alter_catalog(
     Ok(report.await?.line(outlook))
 }
 
-/// Asks for confirmation if the new retention time may delete messages. `hours` is `None` for `--unset`.
+/// `hours` is `None` for `--unset`.
 async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
@@ -205,7 +201,6 @@ async fn confirm_retention_change(
     }
 }
 
-/// Changes the keys at each targeted broker, which stores them on its own disk. A cluster target includes the slaves.
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
     // Resolve the addresses first: the change may give the brokers other addresses in routes.
     let brokers = target.members(&cx.fresh()).await?;
@@ -239,7 +234,6 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
     Ok(report)
 }
 
-/// Changes one key after the other, and reports the old and new values.
 async fn change_each<'k, V>(
     cx: &Context,
     target: &Target,

@@ -1,6 +1,4 @@
-//! The subcommands ("verbs") of the command group ("noun") `mqadmin cluster`. They inspect a whole cluster, change the
-//! settings of all its brokers, and manage its *catalog*: an optional cluster-wide store of settings, which also apply
-//! to brokers that join later.
+//! The verbs of `mqadmin cluster`.
 
 use clap::Args;
 
@@ -15,7 +13,6 @@ pub(super) const NOUN: Noun = Noun {
     name: "cluster",
     synonyms: &["clusters"],
     verbs: &[
-        // `Alias(verb, command)` runs an existing one-word command: `cluster list` runs `clusterList`.
         Verb::Alias("list", "clusterList"),
         Verb::Alias("describe", "status"),
         Verb::Alias("health", "clusterDiagnose"),
@@ -48,7 +45,6 @@ struct AlterArgs {
     unset: Vec<String>,
 }
 
-/// Sets and unsets broker configuration keys in the named cluster, or in the only cluster if none is named.
 async fn alter(cx: &Context, args: &AlterArgs) -> Outcome {
     let target = Target::of_cluster(args.cluster.as_deref());
     let target = target.or_only_cluster(cx).await?;

@@ -1,6 +1,4 @@
-//! `mqadmin cluster init`, `join` and `status`, which manage the catalog: the cluster-wide store of settings, such as
-//! topics and groups, that the name servers keep. A "set" is a broker set (a master and its slaves). When a set joins,
-//! its own settings are merged into the catalog.
+//! `mqadmin cluster init`, `join` and `status`, which manage the catalog.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +117,6 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     }
     let candidate = read_candidate(cx, set).await?;
     let outcome = candidate.join(cx, prefer.as_slice()).await?;
-    // Wait until the catalog has been applied, and report what lags behind as failures.
     let target = Target {
         broker: Some(set.clone()),
         cluster: None,
@@ -150,7 +147,6 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     )))
 }
 
-/// Reads the state of a set that is about to join the catalog.
 async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
     let mut members = cx.list_brokers(None).await?;
     members.retain(|member| member.broker_name == set);

@@ -1,6 +1,4 @@
-//! The subcommands ("verbs") of `mqadmin context` (a "noun"). As in kubectl, a saved context is a named connection
-//! profile: name servers, an account and TLS settings. It is unrelated to the type `Context`, the environment in which
-//! a command runs.
+//! The verbs of `mqadmin context`, which manage saved contexts.
 
 use std::future::ready;
 
@@ -93,7 +91,6 @@ struct ContextRow {
     is_current: bool,
 }
 
-/// Each column is (text heading, JSON key, cell).
 const COLUMNS: &[Column<ContextRow>] = &[
     ("#Context", "name", |row| plain_cell(&*row.saved.name)),
     ("#Name Servers", "nameServers", |row| {
@@ -113,7 +110,7 @@ const COLUMNS: &[Column<ContextRow>] = &[
     }),
 ];
 
-/// The folder with this user's saved contexts. Refuses the global option `--context`, which would be ignored here.
+/// Refuses the global option `--context`, which would be ignored here.
 fn user_context_folder(cx: &Context) -> Result<ContextFolder, Failure> {
     if cx.common.context.is_some() {
         return Err(Failure::Usage(

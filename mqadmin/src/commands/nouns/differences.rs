@@ -11,17 +11,15 @@ use crate::failure::Failure;
 use crate::queries::settings::{Settings, value_text};
 use crate::syntax::command::Outcome;
 
-/// Runs `change`, and adds the old and new values of `keys` to the report that it returns. `read` fetches the settings
-/// of each broker.
+/// `read` fetches the settings of each broker.
 pub(super) async fn with_value_diff(
     cx: &Context,
     keys: &[String],
     read: impl AsyncFn(&Context) -> Result<Vec<Settings>, Failure>,
     change: impl Future<Output = Outcome>,
 ) -> Outcome {
-    // A context collects the brokers that its requests could not reach. Read through a separate one, so that a failed
-    // read is not reported as a failed change: an unreachable broker may still get the change later, from the
-    // cluster-wide store of settings.
+    // Read through a separate context, so that a failed read is not reported as a failed change: an unreachable broker
+    // may still get the change later, from the catalog.
     let read_cx = cx.fresh();
     let before = read(&read_cx).await;
     let report = change.await?;
@@ -55,7 +53,7 @@ pub(super) async fn with_value_diff(
     Ok(report.lines(lines).with_field("changes", changes.into()))
 }
 
-/// The distinct values of `key` among the brokers. `None` stands for brokers that lack the key.
+/// `None` stands for brokers that lack the key.
 fn distinct_values(brokers: &[Settings], key: &str) -> BTreeSet<Option<String>> {
     let value = |settings: &Settings| settings.get(key).map(|value| value_text(Some(value)));
     brokers.iter().map(value).collect()

@@ -1,8 +1,4 @@
-//! The subcommands (verbs) of `mqadmin dlq`, which list, show, replay and discard the messages in a consumer group's
-//! dead-letter queue.
-//!
-//! `confirmation` describes an effect that the user must confirm. `WithPositionalGroup` reuses the options of the
-//! equivalent single-word command (`args.flat`), but takes the group as a positional argument.
+//! The verbs of `mqadmin dlq`.
 
 use super::{Noun, Verb, WithPositionalGroup};
 use crate::commands::minimq::dead_letters::{

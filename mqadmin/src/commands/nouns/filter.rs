@@ -1,8 +1,4 @@
-//! The subcommands ("verbs") of `mqadmin filter` (the "noun"), which manage WebAssembly message filters. Deploying a
-//! filter stores a new version of it at the brokers. Attaching applies it to a consumer group and topic.
-//!
-//! Only `describe` is implemented here. Each `Verb::Alias` maps a verb to an existing command: `mqadmin filter list`
-//! runs `mqadmin filterList`.
+//! The verbs of `mqadmin filter`.
 
 use clap::Args;
 use serde_json::json;
@@ -45,13 +41,11 @@ struct DescribeArgs {
 }
 
 async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome {
-    // If a master and all its slaves are down, the result is incomplete: record that for the exit status.
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);
     attachments.retain(|row| row.totals.attachment.name == *name);
-    // No broker has the filter, and all of them answered (`missed` lists those that did not).
     if versions.is_empty() && deployed.missed.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no filter {name}; `mqadmin filter versions` shows the filters"

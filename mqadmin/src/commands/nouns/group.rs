@@ -1,7 +1,4 @@
-//! The subcommands (verbs) of `mqadmin group`, which create, describe, change, pause and seek consumer groups.
-//!
-//! A group has settings at each broker set (a master and its slaves): RocketMQ's fixed fields, and
-//! free-form *attributes* such as `consume.rate`. A server-side message filter may be *attached* to a group.
+//! The verbs of `mqadmin group`.
 
 use clap::Args;
 use minimq_protocol::body::{ConsumeStats, attribute_changes};
@@ -151,7 +148,6 @@ impl GroupArgs {
 async fn create(cx: &Context, args: &GroupArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
-    // Fails if the group exists with other values. Otherwise returns "created" or "already exists".
     let result_verb = changes
         .check_create_and_describe(cx, Kind::Group, &args.name, &target)
         .await?;
@@ -175,7 +171,7 @@ async fn set_consume_enabled(cx: &Context, args: &PauseArgs, may_consume: bool) 
     change(cx, &args.group, changes, &args.target, result_verb).await
 }
 
-/// Changes an existing group, and reports the old and new values. `result_verb` is the report's verb, such as "paused".
+/// `result_verb` is the report's verb, such as "paused".
 pub(super) async fn change(
     cx: &Context,
     name: &str,
@@ -305,7 +301,7 @@ fn summary_line(
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
-/// The lag for each topic. The table is printed only on a terminal, but is always part of the JSON output.
+/// The table is printed only on a terminal, but is always part of the JSON output.
 fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
@@ -387,7 +383,7 @@ async fn create_if_missing(
     Ok(())
 }
 
-/// Summarizes a seek in one line. Omits the change in lag if the group's earlier offsets are not known.
+/// Omits the change in lag if the group's earlier offsets are not known.
 fn seek_summary(
     args: &SeekArgs,
     topic: &str,

@@ -1,6 +1,5 @@
-//! The subcommands `mqadmin group skip`, `group move` and `group mode`. They wrap the one-word ("flat") commands
-//! `skipMessage`, `setQueueOffset` and `setConsumeMode`, but take the group as a positional argument. `args.flat` holds
-//! the wrapped command's options. A command with a `confirmation` text asks the user before it runs.
+//! `mqadmin group skip`, `group move` and `group mode`. They wrap the flat commands `skipMessage`, `setQueueOffset` and
+//! `setConsumeMode`, but take the group as a positional argument.
 
 use super::WithPositionalGroup;
 use crate::commands::minimq::queue_offset::{
@@ -29,15 +28,12 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     }),
 };
 
-/// Switches the group's unmodified ("stock") RocketMQ Java consumers between pulling from assigned queues and POP, in
-/// which the broker hands out individual messages.
 pub(super) const MODE: CommandSpec = CommandSpec {
     name: "group mode",
     about: "Let a group's stock Java consumers pull, or receive single messages",
     example: "group mode billing -t Orders --mode pop",
     confirmation: None,
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetConsumeModeArgs>| {
-        // If the user named no broker or cluster, and there is only one cluster, use that one.
         let target = args.flat.target.or_only_cluster(cx).await?;
         set_mode_at(cx, &args.flat, &target).await
     }),

@@ -1,5 +1,5 @@
-//! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`. They call the same functions as the "flat"
-//! commands, which have RocketMQ-style single-word names such as `updateTopic`.
+//! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`. They call the same functions as the flat
+//! commands. Each noun has a file.
 
 mod archive;
 mod broker;
@@ -73,7 +73,6 @@ impl Noun {
         std::iter::once(self.name).chain(self.synonyms.iter().copied())
     }
 
-    /// Whether the command's name starts with this noun.
     pub(crate) fn owns(&self, spec: &CommandSpec) -> bool {
         spec.name.split(' ').next() == Some(self.name)
     }

@@ -1,5 +1,5 @@
-//! The subcommands ("verbs") of `mqadmin quota` (a "noun"), which list, set and remove rate limits. A quota is stored
-//! as an attribute of its owner: a topic, a consumer group or a user (also called an account).
+//! The verbs of `mqadmin quota`. A quota is stored as an attribute of its owner: a topic, a consumer group or a user
+//! (also called an account).
 
 use clap::{Args, ValueEnum};
 use minimq_protocol::internal::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES, SEND_RATE};
@@ -110,7 +110,6 @@ async fn change_quotas(cx: &Context, owner: &Owner, changes: Changes) -> Outcome
     }
 }
 
-/// Changes a user's quotas, and reports their old and new values.
 async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Target) -> Outcome {
     let args = UpdateAccountQuotaArgs {
         target: target.or_only_cluster(cx).await?,

@@ -182,7 +182,6 @@ impl RightArgs {
             .line(format!("user {}: {result_text} {rule}", self.user)))
     }
 
-    /// Writes `entries` to the broker, and deletes the entries of the `emptied` resources.
     async fn write_entries(
         &self,
         cx: &Context,

@@ -1,9 +1,5 @@
-//! The commands that move queues between broker sets (each a master and its slaves). `topic resize` changes a topic's
-//! queues or sets. `broker drain` sends a set's producers elsewhere, `broker resume` undoes that, and `broker retire`
-//! removes a drained set. "Remains" are the messages still left at a set, such as unread ones, timers and dead letters.
-//!
-//! Moving queues changes which queue a message key maps to. To keep the order of messages, the sends to an ordered
-//! topic are *paused* during the move.
+//! The commands that move queues between broker sets: `topic resize`, `broker drain`, `broker resume` and
+//! `broker retire`. `operations::scaling` does the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,7 +153,7 @@ async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
 }
 
 /// The sections of `broker describe` with a set's state and the messages left at its master. Empty unless the set is in
-/// a catalog, the cluster-wide store of settings.
+/// a catalog.
 pub(super) async fn describe_set(
     cx: &Context,
     master: &BrokerAddress,
@@ -192,8 +188,6 @@ fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {
     })
 }
 
-/// One row per topic: its new write queues at each set, and whether its sends are paused during the move to keep their
-/// order.
 fn moves_table(moves: &[TopicMove]) -> Report {
     let table = Report::default().columns(
         moves,

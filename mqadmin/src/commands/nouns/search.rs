@@ -1,9 +1,4 @@
-//! `mqadmin topic search`. A key or an id is looked up in the brokers' index; any other search scans the topic. A
-//! message's "location" says where it is now: in a queue of its topic, or elsewhere, such as among timed messages,
-//! retries or dead letters.
-//!
-//! A broker *set* is a master and its slaves. Recording the *unreached sets* makes the command report an incomplete
-//! result if a set that may hold matches is down.
+//! `mqadmin topic search`. A key or an id is looked up in the brokers' index; any other search scans the topic.
 
 use clap::Args;
 use minimq_client::Delivery;
@@ -185,7 +180,7 @@ fn with_locations(report: Report, found: KeyMatches, output_format: OutputFormat
 }
 
 /// Looks up a key or an id in each broker's index of the topic, and reports the newest matches. For an id, also reports
-/// which groups have consumed the message (its "tracks").
+/// which groups have consumed the message.
 async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
     let scan = &args.scan;
     let selection = Selection::new(&scan.period, &scan.content)?;

@@ -1,7 +1,5 @@
-//! Settings for `mqadmin topic` and `mqadmin group` with the verbs `create`, `alter` and `describe`: parses
-//! `--set KEY=VALUE` and `--unset KEY`, checks them against the existing topic or group, and prints the table of
-//! settings. A key is either a fixed field, such as `perm`, or an optional *attribute*, such as `reserve.time`. Each
-//! broker set (a master and its slaves) has its own copy of the settings.
+//! The settings of topics and groups, for the verbs `create`, `alter` and `describe`. The key of `--set KEY=VALUE` is
+//! either a fixed field, such as `perm`, or an attribute, such as `reserve.time`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -194,8 +192,7 @@ impl Changes {
     }
 }
 
-/// The topic's configuration at each set, according to the catalog (the cluster-wide store of settings). `None` for a
-/// group, or if no catalog applies.
+/// The topic's configuration at each set, according to the catalog. `None` for a group, or if no catalog applies.
 async fn topic_in_catalog(
     cx: &Context,
     kind: Kind,
@@ -228,7 +225,6 @@ pub(super) async fn current_settings(
     Ok(sets)
 }
 
-/// The current settings at each set that has the topic or group.
 pub(super) async fn read_existing(
     cx: &Context,
     kind: Kind,
@@ -270,7 +266,7 @@ struct SettingRow<'s> {
     differs: bool,
 }
 
-/// The table of settings. A key on which the sets differ has a row for each value.
+/// A key on which the sets differ has a row for each value.
 pub(super) fn table(sets: &[BrokerSetSettings]) -> Report {
     let mut rows = Vec::new();
     for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {

@@ -1,9 +1,4 @@
-//! The subcommands of `mqadmin timer`, which list and recall (cancel) timed messages: messages that a broker holds back
-//! until their delivery time.
-//!
-//! Commands have the form `mqadmin NOUN VERB`. Both verbs reuse the options and handler of a single-word (*flat*)
-//! command, but take the topic as a positional argument. `confirmation` is the consequence that the user must confirm
-//! before a destructive command runs.
+//! The verbs of `mqadmin timer`.
 
 use clap::Args;
 

@@ -1,6 +1,4 @@
-//! The subcommands ("verbs") of `mqadmin topic` (a "noun"). `create`, `alter`, `delete` and `describe` are implemented
-//! here; the others reuse other commands. A topic has queues and settings at one or more broker sets (each a master and
-//! its slaves).
+//! The verbs of `mqadmin topic`.
 
 use clap::Args;
 use minimq_protocol::internal::limits::MAX_QUEUES;
@@ -152,7 +150,6 @@ impl TopicArgs {
 async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
     let changes = args.changes(&[])?;
     let target = args.target.or_only_cluster(cx).await?;
-    // Fails if the topic exists with other values. Otherwise returns "created" or "already exists".
     let result_text = changes
         .check_create_and_describe(cx, Kind::Topic, &args.name, &target)
         .await?;
@@ -167,7 +164,6 @@ async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome 
     change(cx, &topic.name, topic.changes(unset)?, &topic.target).await
 }
 
-/// Changes an existing topic, and reports the old and new values.
 pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &Target) -> Outcome {
     let target = target.or_only_cluster(cx).await?;
     changes.check_alter(cx, Kind::Topic, name, &target).await?;
@@ -186,8 +182,8 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
     .await
 }
 
-/// Adds `changes` to `update` and sends it to the brokers. Queue counts, `perm` and `order` have their own fields; all
-/// other keys become topic attributes. `result_text` is the outcome to print, such as "created".
+/// Queue counts, `perm` and `order` have their own fields; all other keys become topic attributes. `result_text` is the
+/// outcome to print, such as "created".
 async fn apply_changes(
     cx: &Context,
     mut update: TopicUpdate<'_>,
@@ -308,7 +304,6 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[BrokerSetSettings]) ->
     };
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
-    // A column is (text heading, JSON key, cell). With an empty heading it appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let table = Report::default().with_failures(failures).columns(
         &rows,

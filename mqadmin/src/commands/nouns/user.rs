@@ -1,7 +1,5 @@
-//! The subcommands (verbs) of `mqadmin user`, which manage users and their rights. Most wrap a RocketMQ-style command
-//! such as `createUser`,
-//! but take the user as a positional argument. If no target is given and there is only one cluster, they act on that
-//! cluster.
+//! The verbs of `mqadmin user`. Most wrap a flat command such as `createUser`, but take the user as a positional
+//! argument.
 
 use clap::Args;
 use serde_json::json;
@@ -77,7 +75,7 @@ async fn create(cx: &Context, mut args: CreateUserArgs) -> Outcome {
     users::create(cx, &args).await
 }
 
-/// Updates the user, and reports the old and new value of each setting given. A password is only reported as changed.
+/// A password is only reported as changed, without its values.
 async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     args.target = args.target.or_only_cluster(cx).await?;
     let settings = [

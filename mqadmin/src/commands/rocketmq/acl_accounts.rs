@@ -103,7 +103,7 @@ struct UpdateGlobalWhiteAddrArgs {
     file: Option<String>,
 }
 
-/// Reads the secret. `-` means standard input, so that the secret is not visible in the list of processes.
+/// `-` means standard input, so that the secret is not visible in the list of processes.
 pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
     if text != "-" {
         return Ok(text.to_owned());
@@ -165,7 +165,7 @@ async fn brokers_to_change(
     Ok((brokers, warnings))
 }
 
-/// Applies `change` to every targeted broker. `line_prefix` begins the line that is printed for each.
+/// `line_prefix` begins the line that is printed for each broker.
 async fn change_rules(
     cx: &Context,
     target: &Target,
@@ -219,7 +219,6 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
-    // The table's rows: (a broker's answer, ACL file, that file's version).
     let mut versions = Vec::new();
     for (_, acl) in &answers {
         let files = acl.files.0.iter();

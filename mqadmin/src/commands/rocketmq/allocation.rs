@@ -13,7 +13,6 @@ use crate::options::values::List;
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// The maximum number of consumers in `--ipList`.
 const MAX_CONSUMERS: usize = 100_000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -59,7 +58,6 @@ async fn allocate(cx: &Context, args: &AllocateMqArgs) -> Outcome {
         queues_by_consumer.insert(consumer, queues.collect());
     }
     let json = json!({ "result": queues_by_consumer });
-    // The text output is the same JSON, on one line.
     let line = json.to_string();
     Ok(Report::new(json).line(line))
 }

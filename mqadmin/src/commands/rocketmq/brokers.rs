@@ -1,8 +1,5 @@
 //! The commands that list brokers, show their runtime stats, read and change their settings, and switch their write
-//! permission. A "set" is a broker set: a master and its slaves, which are its members.
-//!
-//! Output has two styles: one for people at a terminal, and one that matches RocketMQ's `mqadmin`, for scripts. A table
-//! column is `(text heading, JSON field name, cell function)`.
+//! permission.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -149,8 +146,7 @@ fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     plain_cell(at(to) - at(from))
 }
 
-/// The table of brokers. Terminal output omits `dispatchBehindBytes` (how far the consume queues trail the commit log),
-/// so that the only lag shown is the replication lag.
+/// A terminal omits `dispatchBehindBytes`, so that the only lag shown is the replication lag.
 pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     if !dialect::is_plain_mode() {
         return Report::default().columns(members, BROKER_COLUMNS);
@@ -160,7 +156,6 @@ pub(crate) fn members_table(members: &[BrokerState]) -> Report {
     Report::default().screen_columns(members, &columns, DROPPABLE_BROKER_COLUMNS)
 }
 
-/// The line that confirms a change of a broker's settings.
 pub(crate) fn updated_line(addr: &str) -> String {
     if dialect::is_plain_mode() {
         format!("settings changed at {addr}")
@@ -169,7 +164,6 @@ pub(crate) fn updated_line(addr: &str) -> String {
     }
 }
 
-/// Says why a broker has reported no statistics.
 fn unreachable_line(BrokerState { address, stats, .. }: &BrokerState) -> Option<String> {
     let error = stats.as_ref().err()?;
     Some(format!(
@@ -421,7 +415,7 @@ fn address_warning(addr: &str, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Resolves `broker`, a name or an address, to the name of its broker set.
+/// `broker` is a name or an address.
 async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure> {
     if !broker.contains(':') {
         return Ok(broker.to_owned());

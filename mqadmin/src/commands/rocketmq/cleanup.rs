@@ -10,7 +10,6 @@ use crate::failure::Failure;
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// A command with a `confirmation` text is destructive: on a terminal, the user must confirm before it runs.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cleanExpiredCQ",
@@ -49,9 +48,8 @@ enum Cleanup {
     ExpiredLog,
 }
 
-/// Runs `cleanup` on the brokers selected with `-b` (address) or `-c` (cluster), or else on all masters and slaves. The
-/// report has a line for each broker that succeeded, and then the overall result: `success`, or `false` if any broker
-/// failed.
+/// Without `-b` or `-c`, it runs on all masters and slaves. The report ends with `success`, or with `false` if any
+/// broker failed.
 async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
     let brokers = if args.target.is_given() {
         args.target.members(cx).await?

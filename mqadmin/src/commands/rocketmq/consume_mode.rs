@@ -1,5 +1,4 @@
-//! Support for groups that receive and acknowledge single messages (RocketMQ's POP mode) instead of pulling.
-//! `setConsumeMode` switches RocketMQ's own ("stock") Java consumers between the two modes. With
+//! `setConsumeMode` switches stock Java consumers between pulling and receive mode, which RocketMQ calls POP. With
 //! `--popShareQueueNum N`, each consumer also receives from the queues assigned to N other consumers; 0 or -1 means
 //! from all queues.
 
@@ -73,7 +72,6 @@ pub(crate) async fn set_mode_at(
 ) -> Outcome {
     let (topic, group, mode) = (&args.topic, &args.group, args.mode);
     let share_count = args.pop_share_queue_num;
-    // `--popShareQueueNum` is refused without `--mode POP`.
     refuse_without(
         mode == Mode::Pull && share_count != 0,
         "--popShareQueueNum",
@@ -102,8 +100,7 @@ pub(crate) async fn set_mode_at(
         .with_failures(failures))
 }
 
-/// The table of a POP group's waiting and in-flight messages per queue, which other commands print. Each column is
-/// `(heading, JSON field, cell)`.
+/// The waiting and in-flight messages per queue of a group in receive mode, which other commands print.
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
     ("#Topic", "topic", |received| {
         plain_cell(&*received.queue.topic)

@@ -1,4 +1,4 @@
-//! `mqadmin queryCq`: prints the raw entries of a consume queue, the per-queue index that points into the commit log.
+//! `mqadmin queryCq`: prints the raw entries of a consume queue.
 
 use clap::Args;
 use minimq_protocol::json::Flavour;

@@ -1,6 +1,6 @@
-//! `electMaster` promotes a slave to master of its broker set (a master and its slaves). The request goes to the name
-//! servers if they elect the set's master (`enableControllerMode`), and otherwise to the slave itself.
-//! `cleanBrokerMetadata` makes the electing name servers forget a member of a set.
+//! `electMaster` promotes a slave to master of its broker set. The request goes to the name servers if they elect the
+//! set's master (`enableControllerMode`), and otherwise to the slave itself. `cleanBrokerMetadata` makes the electing
+//! name servers forget a member of a set.
 
 use std::time::{Duration, Instant};
 
@@ -146,7 +146,6 @@ async fn resolve_candidate(cx: &Context, args: &ElectMasterArgs) -> Result<Strin
         })
 }
 
-/// How long to wait for an elected master to accept messages.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
@@ -189,7 +188,6 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
             return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
     }
-    // Otherwise ask the slave to promote itself.
     let addr = match broker.contains(':') {
         true => broker.to_owned(),
         false => most_up_to_date_slave(cx, broker).await?,

@@ -24,7 +24,6 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// The default folder, as in Apache RocketMQ's mqadmin.
 const FOLDER: &str = "/tmp/rocketmq/export";
-/// Settings that `exportConfigs` includes.
 const EXPORTED_SETTINGS: &[&str] = &[
     "brokerClusterName",
     "brokerId",
@@ -166,7 +165,7 @@ async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
             Ok((topics, groups))
         })
         .await?;
-    // Merge the masters' answers: add up the queue counts, and take the other settings from the first master.
+    // Add up the queue counts, and take the other settings from the first master.
     let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
     let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
     for (_, (some_topics, some_groups)) in answers {

@@ -102,8 +102,7 @@ async fn connections_of(
     broker: Option<&str>,
     group: &str,
 ) -> Result<FullConsumerConnection, Failure> {
-    // A group's brokers are found through its retry topic. If one that may have the topic is down, mark the result as
-    // incomplete.
+    // A group's brokers are found through its retry topic.
     if broker.is_none() {
         cx.record_unreached_sets_of_topic(&name::retry_topic(group))
             .await?;
@@ -114,7 +113,6 @@ async fn connections_of(
 async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
     let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
-    // Pair each connection with the version of its client library.
     let members: Vec<_> = members
         .map(|connection| (connection, found.extras.of(connection)))
         .collect();
@@ -162,7 +160,6 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
 async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
     let found = cx.admin.full_producer_connections(group, topic).await?;
-    // The last column is the version of the client's library.
     let lines = found
         .connection_set
         .iter()
@@ -276,8 +273,6 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
     Ok(report)
 }
 
-/// Finds problems among the members that answered: different subscriptions, queues with two owners, and queues
-/// without progress.
 fn find_problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
     let mut problems = Vec::new();
     let subscriptions = |info: &ConsumerRunningInfo| -> BTreeMap<String, String> {
@@ -341,7 +336,6 @@ fn two_decimals(value: f64) -> Cell {
     plain_cell(format!("{value:.2}"))
 }
 
-/// The running information of one member.
 fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
     let report = report
         .line("#Consumer Properties#")

@@ -229,7 +229,7 @@ fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Describes a message, with its body formatted as `display` requests. Writes the file of `--bodyFile`.
+/// Also writes the file of `--bodyFile`.
 fn describe_with_body(display: &BodyDisplay, report: Report, message: &Delivery) -> Outcome {
     let body = message.body();
     let mut body_text = String::new();
@@ -267,7 +267,6 @@ impl fmt::Display for TracksError {
     }
 }
 
-/// A track for each group of a message's topic.
 pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, TracksError> {
     let tracks = cx.admin.message_tracks(message).await;
     let tracks = tracks.map_err(TracksError)?;
@@ -279,7 +278,7 @@ pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track
     Ok(with_states.await)
 }
 
-/// Describes messages and who has consumed them. In JSON, a single message is an object and several are a list.
+/// In JSON, a single message is an object and several are a list.
 async fn report_with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery]) -> Outcome {
     if let Some(path) = &display.body_file {
         let [message] = messages else {
@@ -430,15 +429,14 @@ async fn find_by_any_id(
         .await;
     let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
     // Prefer the copy in the real topic: a message may first wait in a system topic.
-    // Each result is `Ok(Option<message>)`, hence the two `flatten`s.
     let first = found.into_iter().flatten().flatten().min_by_key(|message| {
         (
             name::is_system_topic(message.record().topic()),
             message.stored_ms(),
         )
     });
-    // If nothing was found and a broker could not read its archive (tiered storage), the message may be there, so
-    // report that. Other failures are expected when searching many topics, such as one that the account may not read.
+    // If nothing was found and a broker could not read its archive, the message may be there, so report that. Other
+    // failures are expected when searching many topics, such as one that the account may not read.
     let mut failed = failed.into_iter().filter_map(Result::err);
     if first.is_none()
         && let Some(outage) =
@@ -479,7 +477,6 @@ async fn check_cluster(
     )))
 }
 
-/// Finds each message, then shows it, has a group member consume it (`-g` and `-d`), or sends it again (`-s`).
 async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
     let ids: Vec<&str> = args.id.non_empty().collect();
     if ids.is_empty() {

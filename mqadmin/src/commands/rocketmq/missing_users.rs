@@ -1,6 +1,5 @@
 //! Warns after `mqadmin electMaster` if the new master lacks access-control users that another member of its broker set
-//! (a master and its slaves) has. A slave can lack users if it was disconnected from its master, or if either of them
-//! runs mini-MQ 0.1.3.
+//! has. A slave can lack users if it was disconnected from its master, or if either of them runs mini-MQ 0.1.3.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,10 +8,8 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::cause::is_denied;
 use crate::output::text;
 
-/// Timeout for reading a member's users. It is short because the old master may be dead, and must not delay the
-/// election.
+/// Short, because the old master may be dead, and must not delay the election.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of users that a warning names.
 const MAX_NAMED_USERS: usize = 10;
 
 /// The users of the members of a set. They are read before the election, because the old master restarts after it.
@@ -25,8 +22,8 @@ pub(super) struct UsersOfSet {
 }
 
 impl UsersOfSet {
-    /// Fetches each member's users. `broker` is the name of the set, or the address of a member. A member is left out
-    /// if its request fails for another reason than denied access.
+    /// `broker` is the name of the set, or the address of a member. A member is left out if its request fails for
+    /// another reason than denied access.
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         let member = registered.iter().find(|address| address.addr == broker);

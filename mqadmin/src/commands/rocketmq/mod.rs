@@ -1,14 +1,5 @@
 //! The commands that are compatible with Apache RocketMQ's `mqadmin`, such as `updateTopic`: they have the same names
 //! and options.
-//!
-//! Each module has the commands for the subject that it is named after. The less obvious ones:
-//! - `allocation`: previews how queues would be assigned to consumers.
-//! - `members`: inspects the connected clients of a group.
-//! - `missing_users`: warns if a newly elected master lacks some users.
-//! - `probes`: measures send latency with test messages.
-//! - `progress`: shows consumer offsets and lag.
-//! - `replica_tables`: formats the tables of replication lag and elections.
-//! - `user_copies`: copies users and their policies between brokers.
 
 pub(crate) mod acl_accounts;
 pub(crate) mod acl_policies;

@@ -16,7 +16,6 @@ use crate::queries::answers::may_be_unsupported;
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
-/// Maximum interval between two rounds, in seconds.
 const MAX_INTERVAL_S: u64 = 86_400;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -148,7 +147,6 @@ async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
     while times.is_none_or(|times| rounds_done < times) {
         tokio::time::sleep(interval).await;
         match run_round(cx, lag_threshold).await {
-            // Standard output was closed.
             Err(gone @ Failure::ReaderGone) => return Err(gone),
             Err(failure) => {
                 warn(&format!("mqadmin startMonitoring: {}", failure.describe()));

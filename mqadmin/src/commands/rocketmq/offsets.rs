@@ -1,6 +1,5 @@
 //! The `mqadmin` commands that change a consumer group's offsets in a topic: reset them to a time, skip the backlog, or
-//! copy them from another group. Each table column is given as its heading, its JSON key, and a function that makes its
-//! cell.
+//! copy them from another group.
 
 use clap::ArgAction::Set;
 use clap::Args;
@@ -108,7 +107,6 @@ struct CloneGroupOffsetArgs {
 
 async fn reset(cx: &Context, args: &ResetOffsetByTimeArgs) -> Outcome {
     let target = &args.target;
-    // `--queue` requires `--broker`, and `--offset` requires `--queue`.
     refuse_without(
         args.queue.is_some() && target.broker.is_none(),
         "--queue",
@@ -236,7 +234,6 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
             "-s and -d are both {from}, so a copy has no effect"
         )));
     }
-    // If a broker that may have the topic is down, the command reports its result as incomplete.
     cx.record_unreached_sets_of_topic(topic).await?;
     // Called only to fail if the source group is unknown.
     cx.admin.brokers_of_group(from).await?;

@@ -126,7 +126,6 @@ struct ConsumeMessageArgs {
     max: i64,
 }
 
-/// The charset for bodies, UTF-8 by default. Fails if one is given although no bodies are printed.
 fn checked_charset(given: Option<Charset>, prints_body: bool) -> Result<Charset, Failure> {
     refuse_without(
         given.is_some() && !prints_body,
@@ -156,7 +155,6 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     );
     refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
     let range = args.period.validated_range()?;
-    // Mark the result as incomplete if a broker that may have the topic is down.
     cx.record_unreached_sets_of_topic(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
@@ -167,7 +165,6 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
             "minOffset={}, maxOffset={}, {queue}",
             scan.from, scan.to
         ));
-        // The callback returns whether to continue the scan.
         scan.run(cx, |message| {
             if json.len() >= max_messages {
                 return Ok(false);

@@ -19,7 +19,6 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Maximum body size of a test message, in bytes.
 const MAX_SIZE: usize = 4 << 20;
-/// Maximum number of test messages that can be requested.
 const MAX_COUNT: usize = 1_000_000;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

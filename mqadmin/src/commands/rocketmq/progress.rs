@@ -1,6 +1,4 @@
 //! `mqadmin consumerProgress`: the offsets and lag of one consumer group by queue, or the total lag of all groups.
-//! `received_queues` are those that the group consumes in RocketMQ's pop mode, acknowledging single messages, instead
-//! of pulling. A table `Column` is (text heading, JSON key, cell); an empty heading or key omits it from that output.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +75,6 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
-    // If a broker set (a master and its slaves) that may have this group is down, the exit status marks the result as
-    // incomplete.
     cx.record_unreached_sets_of_topic(&name::retry_topic(group))
         .await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
@@ -109,11 +105,10 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         answer => answer?,
     };
     pop_queues.retain(|row| is_selected(&row.queue));
-    // Hide empty retry queues.
     pop_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
-    // A queue in pop mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
+    // A queue in receive mode has no single consumer offset. The broker reports `end - lag`, so that RocketMQ's tools
     // compute the right lag. Show the oldest unacknowledged offset instead.
     let oldest_unacked =
         BTreeMap::from_iter(pop_queues.iter().map(|row| (&row.queue, row.oldest_offset)));
@@ -175,7 +170,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             })
             .columns(&pop_queues, consume_mode::COLUMNS);
     }
-    // The terminal style applies only when `group describe` calls this function. That command prints the totals itself.
+    // Plain mode applies only when `group describe` calls this function. That command prints the totals itself.
     if dialect::is_plain_mode() {
         return Ok(report.with_json(json));
     }
@@ -186,7 +181,6 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         .line(format!("Diff Total: {total}")))
 }
 
-/// The progress of a group in a queue.
 struct QueueProgress<'a> {
     queue: &'a MessageQueue,
     offsets: &'a OffsetWrapper,
@@ -225,7 +219,6 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
-    // Lag time, trend and rates, in the JSON output only.
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)

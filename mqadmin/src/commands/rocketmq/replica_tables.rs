@@ -24,9 +24,8 @@ struct Replica<'a> {
     bytes_per_second: i64,
 }
 
-/// Builds the replication table from each broker's address and reported state. A master knows its slaves only by the
-/// ephemeral ports of their connections, so its rows cannot be matched with the slaves' own reports. They are used only
-/// if no slave has answered.
+/// A master knows its slaves only by the ephemeral ports of their connections, so its rows cannot be matched with the
+/// slaves' own reports. They are used only if no slave has answered.
 pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     let (mut report, mut rows) = (Report::default(), Vec::new());
     for (master, info) in brokers.iter().filter(|(_, info)| info.master) {
@@ -83,7 +82,6 @@ pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     )
 }
 
-/// Builds the election table: one row for each member of each broker set (a master and its slaves).
 pub(super) fn elections<'a>(sets: impl Iterator<Item = &'a ReplicasInfo>) -> Report {
     let rows = sets.flat_map(|set| {
         let members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);

@@ -1,8 +1,5 @@
 //! `haStatus` asks brokers how far slaves lag behind their masters. `getSyncStateSet` shows the master and the in-sync
-//! replicas of each broker set (a master and its slaves); it asks the leader of the name servers, which elect the
-//! masters.
-//!
-//! Both commands have two outputs: tables for a terminal, and the text format of Apache RocketMQ's mqadmin.
+//! replicas of each broker set; it asks the leader of the name servers, which elect the masters.
 
 use std::time::Duration;
 

@@ -58,7 +58,6 @@ pub(crate) fn status_name(status: SendStatus) -> &'static str {
     }
 }
 
-/// The result of a send as JSON.
 pub(crate) fn receipt_json(receipt: &SendReceipt) -> Value {
     json!({
         "broker": receipt.queue.broker_name, "queueId": receipt.queue.queue_id, "status": status_name(receipt.status),

@@ -1,6 +1,5 @@
-//! Two `mqadmin` commands. `brokerConsumeStats` shows the lag of every group at one broker. `statsAll` shows how fast
-//! each topic is written, and how fast each group reads it. Each table column is given as its heading, its JSON key,
-//! and a function that makes its cell.
+//! `brokerConsumeStats` shows the lag of every group at one broker. `statsAll` shows how fast each topic is written,
+//! and how fast each group reads it.
 
 use std::time::Duration;
 
@@ -113,7 +112,6 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
         .line(format!("Diff Total: {}", stats.total_diff)))
 }
 
-/// The statistics of a topic for one group.
 struct GroupTopicStats {
     group: String,
     /// The group's lag in messages. `None` if it could not be read.
@@ -160,7 +158,6 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
             topics
         }
     };
-    // The totals are incomplete if a master is missing. This makes the exit status report that.
     cx.record_all_unreached_sets(Needs::Master).await?;
     let answers = cx
         .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
@@ -192,7 +189,6 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 .map(|group_stats| (topic, incoming, Some(group_stats))),
         );
     }
-    // The closure gives a row's size, rate and lag, of which `order` picks one.
     order.sort(&mut rows, |(_, incoming, group_stats)| {
         let lag = group_stats.as_ref().and_then(|group_stats| group_stats.lag);
         (incoming.last_day_count, incoming.tps, lag.unwrap_or(0))

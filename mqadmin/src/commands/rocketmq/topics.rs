@@ -1,8 +1,5 @@
-//! The RocketMQ commands that create, change, delete and show topics. If the cluster has a catalog (a cluster-wide
-//! store of settings), changes go through it; otherwise they go to each master.
-//!
-//! A *set* is a master and its slaves. An ordered topic's *order configuration* (`orderConf`) fixes its list of queues,
-//! as in `broker-a:4;broker-b:4`.
+//! The RocketMQ commands that create, change, delete and show topics. If the cluster has a catalog, changes go through
+//! it; otherwise they go to each master.
 
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
@@ -256,7 +253,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     if let Some(catalog_topic) = PlacedTopic::read(cx, &args.target, name).await? {
         return update_permission_in_catalog(cx, args, &catalog_topic).await;
     }
-    // No catalog manages the topic. Check that it exists, then read and rewrite its configuration at each master.
+    // No catalog manages the topic.
     cx.admin.topic_route(name).await?;
     let brokers = args.target.masters(cx).await?;
     let update = TopicUpdate {
@@ -407,7 +404,6 @@ struct RouteRow {
 }
 
 async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
-    // Make the command report an incomplete result if a set that may have the topic is down.
     cx.record_unreached_sets_of_topic(&args.topic).await?;
     let stats = cx.admin.topic_stats(&args.topic).await?;
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;

@@ -1,6 +1,6 @@
 //! `mqadmin queryMsgTraceById`: shows who sent a message, who consumed it, and how long that took. The message is
 //! identified by the id that its producer assigned. Clients write these traces to a trace topic, which is searched
-//! within an optional time range (`RocketMqPeriod`, with RocketMQ's option names).
+//! within an optional time range.
 
 use clap::Args;
 use serde_json::json;

@@ -80,7 +80,6 @@ pub(super) async fn copy_acls(cx: &Context, direction: &Direction, only: Option<
         .with_warnings(replacement_warnings(target_acls_before, &batch.items)))
 }
 
-/// The addresses of the two brokers of a copy.
 async fn source_and_target(
     cx: &Context,
     direction: &Direction,
@@ -95,7 +94,6 @@ async fn source_and_target(
     Ok((from, to))
 }
 
-/// The users or policies that are copied.
 struct Batch<T> {
     request_code: i32,
     items: Vec<T>,

@@ -173,7 +173,7 @@ pub(crate) async fn change_everywhere(
 }
 
 /// A warning for each broker of the cluster that is down and misses the change. There is none if one broker was
-/// targeted, or if a catalog (the cluster-wide store of settings) delivers the change later.
+/// targeted, or if a catalog delivers the change later.
 async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {
         return Vec::new();

@@ -1,5 +1,4 @@
-//! Output formats that several mqadmin commands share: a message as JSON, as labelled fields or as one line, its body
-//! in a chosen character set, and tables of `key : value` lines.
+//! Output formats of messages, their bodies, and `key : value` lines.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,7 +14,6 @@ use crate::output::report::Report;
 use crate::output::text;
 pub(crate) use crate::queries::body_text::{body_text, to_hex};
 
-/// A message as JSON.
 pub(crate) fn message_json(message: &Delivery) -> Value {
     record_json(
         message.record(),
@@ -85,24 +83,20 @@ pub(crate) fn describe(report: Report, message: &Delivery, body: String) -> Repo
     }))
 }
 
-/// Describes a message on one line, with its body as UTF-8.
 pub(crate) fn message_line(message: &Delivery, with_body: bool) -> String {
     Charset::Utf8.line(message, with_body)
 }
 
-/// Parses bytes as JSON. Returns `null` if they are invalid.
 pub(crate) fn parse_json_or_null(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_default()
 }
 
-/// `key : value` lines, sorted by key.
 pub(crate) fn key_lines(values: &BTreeMap<String, String>) -> impl Iterator<Item = String> + '_ {
     values
         .iter()
         .map(|(key, value)| format!("{key:<32}: {value}"))
 }
 
-/// The character set of bodies.
 #[derive(Clone, Copy)]
 pub(crate) enum Charset {
     Utf8,

@@ -1,13 +1,10 @@
-//! Table columns for consumer lag, shared by the commands that show it. A table is printed as text or as JSON, so a
-//! `Column` is a tuple of text heading, JSON key, and a function that makes a row's cell. `formatted_cell` takes the
-//! cell's JSON value and then its text.
+//! Table columns for consumer lag.
 
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Colour;
 use crate::queries::lag::{GroupLag, LATE_AFTER, Lag};
 use crate::queries::progress::GroupProgress;
 
-/// A row with a lag.
 pub(crate) trait HasLag {
     fn lag(&self) -> &Lag;
 }
@@ -30,8 +27,7 @@ impl HasLag for (&String, &Lag) {
     }
 }
 
-/// The columns that detail a lag: the age of the oldest unconsumed message, the trend, and the produce and consume
-/// rates. If `show_in_text` is false their headings are empty, which makes them appear only in JSON.
+/// If `show_in_text` is false, the columns appear only in JSON.
 pub(crate) fn lag_details<T: HasLag>(show_in_text: bool) -> [Column<T>; 4] {
     let columns: [Column<T>; 4] = [
         ("#Lag Time", "lagMillis", |row| {

@@ -1,5 +1,5 @@
 //! Renders the cluster summary and the table of nodes for `cluster health`, `cluster describe` and `broker list`. A
-//! node is one broker process, and a set is a master with its slaves.
+//! node is one broker process.
 
 use serde_json::Value;
 
@@ -12,10 +12,7 @@ fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
-/// Each column is `(text heading, JSON key, cell function)`. A column with an empty heading appears only in JSON, and a
-/// column with an empty key only in text.
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
-    // `Layout::Nodes` is a cluster of `minimq node` processes.
     let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
         Layout::Nodes => ("#Node", ""),
@@ -65,7 +62,6 @@ pub(crate) fn text_report(state: &ClusterState) -> Report {
     if nodes.is_empty() {
         return report;
     }
-    // The listed columns may be dropped on a narrow screen.
     report.line("").screen_columns(
         &nodes,
         &columns(state),
@@ -73,7 +69,6 @@ pub(crate) fn text_report(state: &ClusterState) -> Report {
     )
 }
 
-/// Adds the summary and the nodes to a command's JSON output.
 pub(crate) fn with_json_fields(report: Report, state: &ClusterState) -> Report {
     let nodes = json_rows(&Vec::from_iter(state.nodes()), &columns(state));
     report

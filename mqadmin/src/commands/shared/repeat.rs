@@ -9,7 +9,6 @@ use crate::output::report::{Report, warn};
 use crate::output::text;
 use crate::syntax::command::Outcome;
 
-/// Runs `run_round` once or, given an interval, repeatedly, printing each report. `times` limits the number of rounds.
 pub(crate) async fn repeat<F>(
     cx: &Context,
     interval: Option<Duration>,
@@ -20,14 +19,12 @@ where
     F: Future<Output = Outcome>,
 {
     let Some(interval) = interval else {
-        // `--times` without `--interval` is a usage error.
         refuse_without(times.is_some(), "--times", "--interval")?;
         return run_round().await;
     };
     let mut incomplete_rounds = 0;
     let mut rounds_done = 0;
     loop {
-        // The brokers that could not be reached during this round count as its failures.
         let report = run_round().await?.with_failures(cx.reach.take_unreached());
         incomplete_rounds += u64::from(!report.failures().is_empty());
         cx.show(&report)?;

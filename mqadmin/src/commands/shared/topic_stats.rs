@@ -1,7 +1,4 @@
 //! Tables of topics with their size, rate and lag: `mqadmin topic top`, and the detailed form of `topicList`.
-//!
-//! A `Column` is (text heading, JSON key, function for the cell). A column with an empty heading appears only in JSON.
-//! The last argument of `screen_columns` names the columns that a narrow terminal may drop.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,9 +32,8 @@ struct TopArgs {
     max: usize,
 }
 
-/// Lists the largest topics. Includes retry, dead-letter and system topics, since they take disk space too.
+/// Includes retry, dead-letter and system topics, since they take disk space too.
 async fn top(cx: &Context, args: &TopArgs) -> Outcome {
-    // Make the command fail at its end if a master and all its slaves are down.
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let names = cx.admin.topics().await?;
     let (totals, set_forecasts) = tokio::join!(totals(cx, &names), forecasts(cx));

@@ -1,5 +1,4 @@
-//! `archiveList` and `archiveExport`: read the archive (the segments of messages that brokers have copied to a folder
-//! or to S3) directly, without a broker.
+//! `archiveList` and `archiveExport`, which read the archive without a broker.
 
 mod export;
 mod reading;
@@ -58,7 +57,7 @@ struct ArchiveExportArgs {
     file: Option<String>,
 }
 
-/// One topic of one broker set (a master and its slaves).
+/// One topic of one broker set.
 struct Row {
     set: BrokerSet,
     summary: Summary,

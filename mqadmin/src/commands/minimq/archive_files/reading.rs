@@ -1,6 +1,4 @@
-//! Scans a message archive (object storage or a folder, in which brokers keep old messages as segment objects) for
-//! `archiveList` and `archiveExport`. Shows a progress bar, and prints a warning for each fault: missing offsets or
-//! unreadable data.
+//! Scans an archive, and warns of each fault: missing offsets or unreadable data.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +19,7 @@ use crate::failure::Failure;
 use crate::output::report::{Report, warn};
 use crate::output::text;
 
-/// The names that identify a broker set (a master and its slaves). Each set has its own folder in the archive.
+/// Each set has its own folder in the archive.
 pub(super) struct BrokerSet {
     pub(super) cluster: String,
     pub(super) broker: String,
@@ -42,7 +40,6 @@ impl BrokerSet {
     }
 }
 
-/// An opened archive, optionally restricted to one topic.
 pub(super) struct Archive<'a> {
     storage: Storage,
     topic: Option<&'a str>,
@@ -51,7 +48,7 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Lists the segments. It is an error if there are none.
+    /// Fails if the archive has no segments.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
         let storage =
             Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;
@@ -101,7 +98,7 @@ impl<'a> Archive<'a> {
         )))
     }
 
-    /// Scans all segments, and returns a summary for each topic of each set. Writes the messages to `export`, if given.
+    /// Returns a summary for each topic of each set.
     pub(super) async fn read(&self, export: Option<&mut Export>) -> Result<Vec<Summary>, Failure> {
         let mut visitor = ScanVisitor {
             archive: self,
@@ -116,7 +113,6 @@ impl<'a> Archive<'a> {
         scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::from_storage_error))
     }
 
-    /// Adds a failure to `report` for each topic with missing or unreadable data, and a warning for reused offsets.
     pub(super) fn with_faults(&self, mut report: Report, summaries: &[Summary]) -> Report {
         for summary in summaries {
             let topic = self.describe(&summary.folder);

@@ -21,7 +21,6 @@ const MIN_PASSPHRASE_CHARS: usize = 12;
 pub(super) struct Passphrase(String);
 
 impl Passphrase {
-    /// Strips trailing line breaks and checks the minimum length.
     pub(super) fn new(text: &str) -> Result<Self, Failure> {
         let text = text.trim_end_matches(['\r', '\n']);
         if text.chars().count() < MIN_PASSPHRASE_CHARS {
@@ -32,7 +31,6 @@ impl Passphrase {
         Ok(Self(text.to_owned()))
     }
 
-    /// Returns the content of the encrypted file. Decrypting it requires the same `associated_data`.
     pub(super) fn encrypt(&self, associated_data: &str, plain: &[u8]) -> Result<Vec<u8>, Failure> {
         let failed =
             |_| Failure::Refused("cannot encrypt: the system gives no random numbers".to_owned());

@@ -1,5 +1,4 @@
-//! Reads and writes the files of a broker's backup, in a local folder or in S3, and detects missing or corrupt files.
-//! The *manifest* is the file that lists the backup's content. A *run* is one execution of `mqadmin backup`.
+//! The files of a backup, in a local folder or in S3.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,7 +16,6 @@ use crate::failure::Failure;
 /// manifest that lists 20 TiB of commit log.
 pub(super) const METADATA_LENGTH_RANGE: RangeInclusive<u64> = 0..=256 << 20;
 
-/// The top-level entries that `backup` creates in a folder.
 const EXPECTED_ENTRIES: [&str; 6] = [
     "log",
     "queues",
@@ -80,7 +78,6 @@ impl BackupStorage {
         }
     }
 
-    /// Refuses a folder with files that no backup has made.
     pub(super) fn ensure_no_foreign_files(&self) -> Result<(), Failure> {
         let Some(folder) = &self.folder else {
             return Ok(());
@@ -127,7 +124,6 @@ impl BackupStorage {
         Ok(lock)
     }
 
-    /// Looks a file up, and reads it if its length is within `lengths`.
     pub(super) async fn find(
         &self,
         name: &str,
@@ -137,8 +133,7 @@ impl BackupStorage {
         found.map_err(Failure::from_storage_error)
     }
 
-    /// Like [`Self::find`], but a length outside of `lengths` is a corruption error. Returns `None` if the file is
-    /// missing.
+    /// Like [`Self::find`], but a length outside of `lengths` is damage. Returns `None` if the file is missing.
     pub(super) async fn get(
         &self,
         name: &str,
@@ -156,7 +151,6 @@ impl BackupStorage {
         }
     }
 
-    /// Reads a file that the manifest lists. Fails if it is missing, or if its length or CRC-32 is wrong.
     pub(super) async fn get_verified(
         &self,
         name: &str,
@@ -172,14 +166,13 @@ impl BackupStorage {
         }
     }
 
-    /// Whether there is a file of this name and content.
     pub(super) async fn has_content(&self, name: &str, bytes: &[u8]) -> Result<bool, Failure> {
         let length = bytes.len() as u64;
         let found = self.find(name, length..=length).await?;
         Ok(matches!(found, ObjectLookup::Whole(stored) if stored.bytes == bytes))
     }
 
-    /// Lists the length of each file in `subfolder`, keyed by its path within the backup.
+    /// The keys are paths within the backup.
     pub(super) async fn list_lengths(
         &self,
         subfolder: &str,

@@ -1,5 +1,4 @@
-//! Guards the local folder of a backup or a restore: a lock against concurrent runs, and checks for unrelated files and
-//! for a shared file system.
+//! Guards the local folder of a backup or a restore against concurrent runs, unrelated files and a shared file system.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -11,7 +10,7 @@ use crate::failure::{Failure, cannot};
 pub(super) const LOCK_FILE: &str = "lock";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
-/// Exclusive lock on a folder. The OS releases it when the process exits, so a killed run blocks no later one.
+/// The OS releases the lock when the process exits, so a killed run blocks no later one.
 pub(super) struct Lock {
     path: PathBuf,
     _file: File,
@@ -44,7 +43,7 @@ impl Drop for Lock {
     }
 }
 
-/// Removes the temporary files that a killed run left behind. They only waste space, so errors are ignored.
+/// Leftovers of a killed run only waste space, so errors are ignored.
 pub(super) fn remove_temporary_files(folder: &Path) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry
@@ -65,7 +64,6 @@ fn final_name(name: &str) -> &str {
     }
 }
 
-/// The name of any entry of `folder` that is not in `expected`. A missing folder has none.
 pub(super) fn find_unexpected_entry(
     folder: &Path,
     expected: &[&str],

@@ -1,6 +1,4 @@
-//! The manifest of a backup. It lists the parts (copied ranges of the commit log, one file each) and the runs
-//! (completed executions of `mqadmin backup`). It is written last and replaced atomically, so an interrupted run
-//! changes nothing.
+//! The manifest of a backup. It is written last and replaced atomically, so an interrupted run changes nothing.
 
 use std::fmt::Write as _;
 use std::ops::{Range, RangeInclusive};
@@ -55,13 +53,13 @@ impl Part {
         Self::name_of(self.from..self.to)
     }
 
-    /// The file name of the part that covers `range`. Offsets are zero-padded, so that names sort in offset order.
+    /// Offsets are zero-padded, so that names sort in offset order.
     pub(super) fn name_of(range: Range<i64>) -> String {
         format!("log/{:020}-{:020}", range.start, range.end)
     }
 }
 
-/// One completed run of `backup`. The broker's commit log spanned `log_start..log_end` at `time`.
+/// The broker's commit log spanned `log_start..log_end` at `time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) log_start: i64,
@@ -71,13 +69,11 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// The name of the file that holds the broker's list of consume queues as of this run. Runs with the same list
-    /// share the file.
+    /// Runs with the same list of consume queues share its file.
     pub(super) fn queue_list_name(&self) -> String {
         format!("queues/{:020}-{}", self.log_start, self.queue_list_checksum)
     }
 
-    /// Reads, verifies and decompresses the broker's list of consume queues, as saved by this run.
     pub(super) async fn read_queue_list(&self, storage: &BackupStorage) -> Result<String, Failure> {
         let name = self.queue_list_name();
         let compressed = storage
@@ -113,7 +109,6 @@ impl Manifest {
         }
     }
 
-    /// Returns `None` if the storage holds no backup.
     pub(super) async fn read(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
         let stored = storage.get(FILE_NAME, METADATA_LENGTH_RANGE).await?;
         stored
@@ -121,7 +116,7 @@ impl Manifest {
             .transpose()
     }
 
-    /// Reads the progress file of an interrupted run. It only saves time, so a corrupt file is treated as missing.
+    /// The progress file only saves time, so a damaged one is treated as missing.
     pub(super) async fn read_progress(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
         let ObjectLookup::Whole(stored) =
             storage.find(PROGRESS_FILE, METADATA_LENGTH_RANGE).await?
@@ -199,7 +194,6 @@ impl Manifest {
             && self.runs.is_sorted_by_key(|run| run.log_end)
     }
 
-    /// The parts that lie in a range of the log.
     pub(super) fn parts_in(&self, log: Range<i64>) -> &[Part] {
         let rest = &self.parts[self.parts.partition_point(|part| part.from < log.start)..];
         &rest[..rest.partition_point(|part| part.to <= log.end)]

@@ -1,6 +1,8 @@
 //! The commands `backup`, which copies a running broker's data, and `restore`, which builds a store from the copy. A
-//! `standby` does both at once.
-//! `docs/internals/backup-format.md` describes the files of a backup.
+//! `standby` does both at once. `docs/internals/backup-format.md` describes the files of a backup.
+//! - A *part* is a range of the commit log, stored as one file.
+//! - A *run* is one execution of `mqadmin backup`.
+//! - The *manifest* is the file that lists the parts and the completed runs.
 
 mod encryption;
 mod files;
@@ -24,7 +26,7 @@ use crate::options::values::refuse_without;
 use crate::output::report::warn;
 use crate::syntax::command::{CommandSpec, Run};
 
-/// Maximum number of parts (ranges of the commit log) in transfer at once. This bounds memory use.
+/// Bounds the memory that a transfer uses.
 const MAX_CONCURRENT_PARTS: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
 /// Only this much of a passphrase file counts. Existing backups depend on the number.
@@ -84,7 +86,7 @@ struct RestoreArgs {
     users: UsersArgs,
 }
 
-/// Reads the passphrase from its file or environment variable. Returns `None` without `--users`.
+/// Returns `None` without `--users`.
 fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
     if !args.users {
         refuse_without(

@@ -1,4 +1,4 @@
-//! Finds corrupt records in commit log bytes while they are backed up or restored. The bytes arrive in chunks, which
+//! Finds damaged records in commit log bytes while they are backed up or restored. The bytes arrive in chunks, which
 //! may begin and end inside a record.
 
 use std::ops::Range;
@@ -66,17 +66,16 @@ impl RecordChecker {
         self.buffered = buffered;
     }
 
-    /// Classifies the start of `bytes`, the first unchecked bytes, as intact or corrupt. Returns how many bytes it has
+    /// Classifies the start of `bytes`, the first unchecked bytes, as intact or damaged. Returns how many bytes it has
     /// consumed, or 0 if it needs more input.
     fn check_prefix(&mut self, bytes: &[u8]) -> usize {
         let offset = self.unchecked.start;
-        // The usual case: the bytes start with intact records.
         if let len @ 1.. = intact_len(bytes, offset, self.file_size) {
             self.position = Position::AtRecordStart;
             return len;
         }
-        // Otherwise they start with a record that has not fully arrived, with corruption, or with the tail of a record
-        // that an earlier run has checked. No record can extend past the end of the file or of the range.
+        // The bytes start with a record that has not fully arrived, with damage, or with the tail of a record that an
+        // earlier run has checked. No record can extend past the end of the file or of the range.
         let max_len =
             (self.file_size - offset % self.file_size).min(self.unchecked.end - offset) as usize;
         let has_all_bytes = bytes.len() >= max_len;
@@ -86,7 +85,6 @@ impl RecordChecker {
             .first_chunk()
             .map_or(0, |len| u32::from_be_bytes(*len) as usize);
         let is_partial_record = may_be_record && (bytes.len() + 1..=max_len).contains(&stated_len);
-        // Wait if more bytes will come and could complete the record or its header.
         if bytes.is_empty()
             || !has_all_bytes && (is_partial_record || bytes.len() <= OFFSET_FIELD_END)
         {
@@ -99,7 +97,7 @@ impl RecordChecker {
             (1..searched).find(|&start| has_offset_field(&bytes[start..], offset + start as i64));
         let len = next.unwrap_or(searched);
         let end = offset + len as i64;
-        // The skipped bytes extend the current corrupt range, or open a new one if a record should have started here.
+        // The skipped bytes extend the current damaged range, or open a new one if a record should have started here.
         // Otherwise they are the tail of an already checked record.
         match (self.position, self.corrupt_ranges.last_mut()) {
             (Position::InCorruptRange, Some(last)) => last.end = end,
@@ -113,7 +111,6 @@ impl RecordChecker {
     }
 }
 
-/// Whether `bytes` start with a record header whose offset field equals `offset`.
 fn has_offset_field(bytes: &[u8], offset: i64) -> bool {
     bytes.get(PHYSICAL_OFFSET_AT..OFFSET_FIELD_END) == Some(&offset.to_be_bytes())
 }

@@ -1,8 +1,7 @@
 //! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
 //!
-//! A backup consists of *parts* (ranges of the commit log), copied by one or more *runs* of `mqadmin backup`. Each run
-//! records its time and the offsets that the broker's log spanned then. A restore uses two runs, which may be the same:
-//! the log starts where it did at the run `base`, and ends at or before its end at the run `last`.
+//! A restore uses two runs, which may be the same: the log starts where it did at the run `base`, and ends at or before
+//! its end at the run `last`.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -47,7 +46,7 @@ pub(super) fn store_failure(error: StoreError) -> Failure {
     Failure::Refused(error.to_string())
 }
 
-/// Selects `(base, last)`: the run at whose first offset the restored log starts, and the run that contains its end.
+/// Returns `(base, last)`.
 fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     let Some(first_later) = until.and_then(|until| runs.iter().position(|run| run.time > until))
     else {
@@ -87,7 +86,6 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         args.until.as_ref().map(|time| time.ms),
     );
     require_empty(root)?;
-    // Choose the range of the log, and check that the backup has all of it.
     let manifest = Manifest::read(&storage).await?;
     let manifest = manifest.ok_or_else(|| {
         Failure::NotFound(format!(
@@ -108,7 +106,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         Some(passphrase) => Some(Users::load(&storage, &manifest, until, passphrase).await?),
         None => None,
     };
-    // Write the store. A dry run only reads and verifies the backup's files.
+    // A dry run only reads and verifies the backup's files.
     let mut end = last.log_end;
     let mut checker = RecordChecker::new(
         manifest.file_size,
@@ -135,7 +133,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         .await;
         end = written.inspect_err(|_| remove_unfinished(root))?;
     }
-    // Report the result. Corruption after the restored end of the log does not matter.
+    // Damage after the restored end of the log does not matter.
     let (time, broker) = (
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
@@ -191,22 +189,20 @@ async fn describe_users(
     let remedy = match users::saved_time(storage, manifest, None).await {
         Ok(Some(_)) => "The backup has them: restore it with --users",
         Ok(None) => "The backup has none: if the broker had any, create them again",
-        // Listing the backup's files has failed. That is no error, because a restore does not otherwise need the
-        // permission to list.
+        // A restore does not otherwise need the permission to list files, so this is no error.
         Err(_) => "If the backup has them, restore it with --users",
     };
     format!("This restore leaves out users and their policies. {remedy}.")
 }
 
-/// Removes the files of an unfinished restore. The unfinished log is removed last, because its presence keeps brokers
-/// from opening the store.
+/// The unfinished log is removed last, because its presence keeps brokers from opening the store.
 pub(super) fn remove_unfinished(root: &Path) {
     for path in UNFINISHED_ENTRIES.map(|name| root.join(name)) {
         let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
     }
 }
 
-/// Writes the commit log up to `until`, the list of consume queues and the users. Returns the end offset of the log.
+/// Returns the end offset of the log.
 async fn write_store(
     storage: &BackupStorage,
     manifest: &Manifest,
@@ -243,7 +239,7 @@ pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> St
     catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
 }
 
-/// Reads and verifies the parts of the log, and passes each one's offset and bytes to `on_part`, in order.
+/// Passes the offset and the verified bytes of each part to `on_part`, in order.
 async fn read_parts(
     storage: &BackupStorage,
     manifest: &Manifest,
@@ -274,7 +270,6 @@ async fn read_parts(
     Ok(())
 }
 
-/// The broker's list of consume queues as `base` and as `last` have saved it.
 async fn queue_lists(
     storage: &BackupStorage,
     (base, last): (Run, Run),
@@ -309,9 +304,8 @@ fn end_offset_at(
                 end = record.physical_offset();
                 return ControlFlow::Break(());
             }
-            // Topics and groups are stored in the log too, as journal records. Such a record's body starts with the
-            // version (1), a type byte, and the log offset of the newest complete metadata snapshot (-1 if there is
-            // none).
+            // A journal record's body starts with the version (1), a type byte, and the log offset of the newest
+            // complete metadata snapshot (-1 if there is none).
             if let (JOURNAL_TOPIC, [1, _, rest @ ..]) = (record.topic(), record.body()) {
                 snapshot_offset = rest
                     .first_chunk()

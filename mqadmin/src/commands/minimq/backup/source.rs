@@ -66,9 +66,9 @@ impl<'a> Source<'a> {
         Ok(bytes)
     }
 
-    /// Stops the run at corruption that the broker may still repair, and asks the broker to repair the first such
-    /// range. Parts are never copied twice, so the backup would otherwise keep the corrupt bytes forever. Ranges that
-    /// the broker has given up on are accepted.
+    /// Stops the run at damage that the broker may still repair, and asks the broker to repair the first such range.
+    /// Parts are never copied twice, so the backup would otherwise keep the damaged bytes forever. Ranges that the
+    /// broker has given up on are accepted.
     pub(super) async fn fail_if_repairable(
         &self,
         corrupt_ranges: &[Range<i64>],
@@ -89,7 +89,7 @@ impl<'a> Source<'a> {
         else {
             return Ok(());
         };
-        // `CORRUPT_FIELD` turns this one-byte read into a report of the corruption.
+        // `CORRUPT_FIELD` turns this one-byte read into a report of the damage.
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
         self.ask(request.with_ext(CORRUPT_FIELD, "true")).await?;

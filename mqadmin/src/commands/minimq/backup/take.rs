@@ -1,18 +1,10 @@
-//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log. The log is stored in parts, one file
-//! for each range of offsets, which a manifest lists. A "run" is one execution of the command.
+//! `mqadmin backup`: copies what the backup still lacks of a broker's commit log.
 //!
-//! A run (`backup`, at the end of this file) has these steps:
-//!
-//! 1. Checks that the existing backup comes from this broker's log (`find_mismatch`), and has all its files
-//!    (`check_files`).
-//! 2. Finds the *gaps*, the ranges of the broker's log that the manifest lacks. What an interrupted run has already
-//!    stored is reused (`resumable_parts`), and the rest is divided into parts (`missing_ranges`).
-//! 3. Copies those parts, and verifies the records in them (`copy_all`). Now and then it lists the finished parts in
-//!    a *progress file*, from which the next run can resume.
-//! 4. Writes the new manifest (`commit_manifest`).
+//! A *gap* is a range of the broker's log that the manifest lacks. A run fills the gaps, and now and then lists the
+//! finished parts in a *progress file*, from which the next run can resume.
 //!
 //! A run never overwrites a stored part, and takes effect only when it replaces the manifest that it started from. So
-//! neither an interrupted run nor two concurrent runs can corrupt a backup.
+//! neither an interrupted run nor two concurrent runs can damage a backup.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -57,7 +49,6 @@ struct Copied {
     new_bytes: i64,
 }
 
-/// The state of one run.
 struct Copier<'a> {
     source: &'a Source<'a>,
     /// The broker's description of its log at the start of the run.
@@ -132,7 +123,6 @@ impl Copier<'_> {
         Ok(parts)
     }
 
-    /// Divides the manifest's gaps into ranges, one for each part to copy.
     fn missing_ranges(&self, manifest: &Manifest) -> Vec<Range<i64>> {
         let mut ranges = Vec::new();
         for gap in manifest.gaps(self.log_range()) {
@@ -197,7 +187,7 @@ impl Copier<'_> {
         })
     }
 
-    /// Copies these ranges and adds their parts to `progress`. Returns the number of newly stored bytes.
+    /// Returns the number of newly stored bytes.
     async fn copy_all(
         &self,
         ranges: &[Range<i64>],
@@ -308,7 +298,6 @@ impl Copier<'_> {
         }
         // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
         self.check_files(&manifest, &self.storage.list_lengths("log").await?)?;
-        // Verify that the list of consume queues can be read back.
         run.read_queue_list(self.storage).await?;
         manifest.replace(self.storage, previous_manifest).await
     }
@@ -332,17 +321,15 @@ impl Copier<'_> {
     }
 }
 
-/// The parts that are stored but not yet in the manifest. They are saved in the progress file, so that the next run can
-/// resume if this one is interrupted.
+/// The parts that are stored but not yet in the manifest.
 struct Progress {
     list: Manifest,
     /// Whether the storage has a progress file.
     is_saved: bool,
-    /// Corrupt ranges of the log that this run has copied as they are.
+    /// Damaged ranges of the log that this run has copied as they are.
     corrupt_ranges: Vec<Range<i64>>,
 }
 
-/// Performs one run: asks the broker for the range of its log, copies the missing parts, and commits a new manifest.
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = read_passphrase(&args.users)?;
     let storage = BackupStorage::open(&args.backup).await?;
@@ -387,7 +374,6 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         storage: &storage,
         listing: storage.list_lengths("log").await?,
     };
-    // Check that the existing backup belongs to this log and has all its files.
     let mut manifest = previous_manifest
         .clone()
         .unwrap_or_else(|| copier.empty_manifest());
@@ -404,7 +390,6 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         .last()
         .map_or(0, |last| (log_info.first - last.log_end).max(0));
 
-    // Resume an interrupted run, and work out which ranges remain.
     let saved_progress = Manifest::read_progress(&storage).await?;
     let mut progress = Progress {
         list: copier.empty_manifest(),
@@ -420,7 +405,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     stored.add(&progress.list.parts);
     let missing = copier.missing_ranges(&stored);
     let mut notify_error = None;
-    // Copy the missing ranges and commit the manifest. A dry run only counts the bytes.
+    // A dry run only counts the bytes.
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));

@@ -67,7 +67,6 @@ impl Users {
         }
     }
 
-    /// The users that `write_to_store` has put into a store, if any.
     pub(super) fn read_from_store(root: &Path, time: i64) -> Result<Option<Self>, Failure> {
         let path = root.join(STORE_FOLDER).join(USERS_FILE);
         match std::fs::read(&path) {

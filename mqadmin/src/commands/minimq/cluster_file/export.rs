@@ -1,6 +1,5 @@
-//! `mqadmin export`: turns the current state of a cluster into a cluster file, the YAML that `mqadmin apply` reads.
-//! Defaults are omitted. A setting on which the broker sets (each a master and its slaves) disagree is omitted with a
-//! warning, since nothing says which value is right.
+//! `mqadmin export`: turns the current state of a cluster into a cluster file. Defaults are omitted. A setting on which
+//! the broker sets disagree is omitted with a warning, since nothing says which value is right.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -22,7 +21,6 @@ use crate::queries::settings::{
 };
 use crate::queries::topics::{is_broker_topic, reserve_hours};
 
-/// A top-level section of the file: its entries by name.
 type Section = BTreeMap<String, Value>;
 
 pub(super) async fn document(cx: &Context, sets: &[SetState]) -> Result<Value, Failure> {
@@ -178,8 +176,7 @@ fn groups_section(cx: &Context, sets: &[SetState]) -> Section {
     section
 }
 
-/// Returns the section with the newest version of each WebAssembly filter. Also adds to each entry of `groups` the
-/// filters that are attached to that group, by topic.
+/// Returns the newest version of each filter. Also adds each group's attachments to its entry in `groups`.
 async fn filters_section(
     cx: &Context,
     sets: &[SetState],

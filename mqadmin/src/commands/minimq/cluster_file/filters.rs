@@ -1,9 +1,7 @@
-//! Plans the changes for the `filters` section of a cluster file (the YAML that `mqadmin apply` reads), and for the
-//! filters attached to its groups. A WebAssembly module is identified by its hash, so applying a file again deploys no
-//! new version. A "set" is a broker set: a master and its slaves.
+//! Plans the `filters` section, and the filters attached to groups. A module is identified by its hash, so applying a
+//! file again deploys no new version.
 //!
-//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own. A
-//! `path` is a list of YAML keys that locates an entry in error messages.
+//! A group normally uses a filter's module from the `filters` section, but may *pin* a different module of its own.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +37,6 @@ struct Planner<'p> {
     planned: Vec<FilterVersion>,
 }
 
-/// Plans the deployments of modules, and then the attachments. An attachment applies a module or a `where` expression
-/// to the messages that one group gets from one topic.
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
@@ -149,7 +145,6 @@ pub(super) async fn plan(
     }
 }
 
-/// Tries the expression on a sample of the topic's messages, and warns of signs that it does not fit them.
 async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
@@ -161,7 +156,6 @@ async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: 
 }
 
 impl Planner<'_> {
-    /// An attachment with the entry's filter or expression, and otherwise the defaults.
     fn new_attachment(
         &mut self,
         path: &[&str],
@@ -184,8 +178,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Validates a module that the file declares at `path`, and plans its deployment. Returns `None`, with an error in
-    /// the plan, if the module cannot be loaded or is invalid.
+    /// Returns `None`, with an error in the plan, if the module cannot be loaded or is invalid.
     fn plan_declared_module(
         &mut self,
         path: &[&str],
@@ -215,7 +208,6 @@ impl Planner<'_> {
         Some(version)
     }
 
-    /// Plans to deploy `module` at each set that lacks it, and returns its version.
     fn plan_deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
         let mut desired = FilterVersion::default();
         name.clone_into(&mut desired.name);
@@ -250,8 +242,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// The version number to use for the module with this hash. Reuses the highest existing number that no set has
-    /// given to a different module. Otherwise returns the next unused number.
+    /// Reuses the highest number of the module with this hash that no set has given to a different module. Otherwise
+    /// returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets
@@ -271,10 +263,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// Completes an attachment, and plans it at each set. `after` starts as the group's current attachment of this
-    /// filter, or as a new one. It gets the settings that the file gives in `entry`, and the module in `version`, which
-    /// is empty for an expression. A change that may drop more messages is recorded as a loss, which `apply` accepts
-    /// only with `--allow-loss`.
+    /// `after` starts as the group's current attachment of this filter, or as a new one. `version` is empty for an
+    /// expression. A change that may drop more messages is recorded as a loss.
     fn plan_attach(
         &mut self,
         path: &[&str],

@@ -1,5 +1,4 @@
-//! The schema of a cluster file: the YAML description of topics, groups, filters, users and quotas that `mqadmin apply`
-//! reads. A field that is `None` keeps the cluster's current value.
+//! The schema of a cluster file. A field that is `None` keeps the cluster's current value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +30,7 @@ pub(super) struct Topic {
     pub(super) perm: Option<i32>,
     pub(super) topic_sys_flag: Option<i32>,
     pub(super) order: Option<bool>,
-    /// The names of the broker sets (each a master and its slaves) that have the topic.
+    /// The broker sets that have the topic.
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
 }
@@ -55,14 +54,14 @@ pub(super) struct Group {
     pub(super) broker_id: Option<i32>,
     pub(super) which_broker_when_consume_slowly: Option<i32>,
     pub(super) notify_consumer_ids_changed_enable: Option<bool>,
-    /// The names of the broker sets that have the group.
+    /// The broker sets that have the group.
     pub(super) sets: Option<BTreeSet<String>>,
     pub(super) attributes: Attributes,
     /// The filters attached to this group, by topic.
     pub(super) filters: BTreeMap<String, Attachment>,
 }
 
-/// The WebAssembly module of a message filter: either a file path (`module`) or its content (`base64`).
+/// Either a file path (`module`) or the content (`base64`).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "`module: PATH`")]
 pub(super) struct Module {

@@ -1,5 +1,4 @@
-//! Plans the changes that make each broker set (a master and its slaves) match the `groups` section of a cluster file,
-//! the YAML that `mqadmin apply` reads. The filters of groups are planned separately.
+//! Plans the `groups` section. The filters of groups are planned in `filters`.
 
 use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
 use minimq_protocol::internal::attributes::Owner;
@@ -18,8 +17,6 @@ use crate::queries::settings::settings_of_group;
 /// A group's name must fit into the name of its retry topic.
 const MAX_NAME_LEN: usize = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
 
-/// Adds to `plan` the changes for the group `name`, whose entry in the file is `entry`. `sets` is the current state of
-/// the broker sets. Lists such as `["groups", name, "sets"]` are paths into the YAML, for error messages.
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &Group) {
     let update = checked_update(plan, name, entry);
     let attributes = plan.checked_attributes(
@@ -34,8 +31,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         .find_map(|set| set.groups.get(name))
         .unwrap_or(&default);
     let mut requested_sets = entry.sets.as_ref();
-    // The cluster has a catalog (a cluster-wide store of settings), which gives every set the same groups. So the
-    // entry's `sets` key is ignored.
+    // A catalog gives every set the same groups.
     if requested_sets.take_if(|_| plan.catalog.is_some()).is_some() {
         cx.reach.warn(format!(
             "`sets` of group {name} has no effect: with a catalog, a group is the same at all sets"
@@ -58,7 +54,6 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             plan.add_risk(cx, &format!("group {name}"), &path, &risk);
         }
         let mut settings = settings_of_group(&after);
-        // For a new group, show only the non-default settings, and validate its name.
         if before.is_none() {
             let defaults = settings_of_group(&default);
             settings.retain(|key, value| defaults.get(key) != Some(value));
@@ -70,7 +65,6 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
                 );
             }
         }
-        // The request carries only the changed attributes, each written as `+key`, RocketMQ's syntax for setting one.
         after.extras.attributes = prefixed_changes(
             before.and_then(|group| group.extras.attributes.as_ref()),
             after.extras.attributes,

@@ -1,9 +1,9 @@
-//! `mqadmin export`, `diff` and `apply`: declarative configuration with a cluster file, a YAML description of topics,
-//! groups, filters, users and quotas. `diff` and `apply` read the file and the state of each broker set (a master and
-//! its slaves), and plan the changes section by section. `apply` sends them, then plans again to verify that no
-//! difference is left.
+//! `mqadmin export`, `diff` and `apply`: declarative configuration with a *cluster file*, a YAML description of topics,
+//! groups, filters, users and quotas. `diff` and `apply` read the file and the state of each broker set, and plan the
+//! changes section by section. `apply` sends them, then plans again to verify that no difference is left.
 //!
-//! A plan's *losses* are its changes that could lose messages. `apply` makes them only with `--allow-loss`.
+//! A plan's *losses* are its changes that could lose messages. `apply` makes them only with `--allow-loss`. A `path`
+//! such as `["groups", name, "sets"]` is a list of YAML keys, by which an error message finds its line.
 
 mod export;
 mod filters;
@@ -84,8 +84,7 @@ struct ApplyArgs {
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
-    // A topic that has moved to other sets stays at its old set until its messages are consumed. Leave those leftovers
-    // out of the export.
+    // A topic that has moved to other sets stays at its old set until its messages are consumed.
     state.forget_leaving_topics();
     let document = export::document(cx, &state.sets).await?;
     let text = serde_yaml_ng::to_string(&document)
@@ -93,7 +92,6 @@ async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     Ok(Report::new(document).paragraph(&text))
 }
 
-/// Compares the file with the cluster, and returns the changes to make. Fails if the file has errors.
 async fn make_plan(
     cx: &Context,
     source: &SourceFile,
@@ -159,15 +157,14 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     if !allow_loss {
         source.fail_if_any(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
     }
-    // First change the queue counts of ordered topics. That is a separate procedure, which pauses their sends to keep
-    // the message order. It is available only with a catalog (the cluster-wide store of settings).
+    // Ordered topics are resized first, by a separate procedure that pauses their sends to keep the order. It needs a
+    // catalog.
     if let Some(catalog) = &plan.catalog {
         for (topic, planned) in &plan.resizes {
             resize_to(cx, &catalog.cluster, topic, planned).await?;
         }
     }
     let mut sent = requests::send(cx, &plan).await;
-    // If all changes were sent successfully, plan again, and report any remaining difference as a failure.
     if sent.failures.is_empty() && !sent.applied.is_empty() {
         sent.failures = match make_plan(cx, &source, &args.cluster).await {
             Ok(remaining) => remaining
@@ -192,8 +189,7 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
         .with_failures(sent.failures))
 }
 
-/// Lists the changes. Identical changes at several sets share a line. `summary_suffix` follows the count in the last
-/// line.
+/// Identical changes at several sets share a line. `summary_suffix` follows the count in the last line.
 fn changes_report(changes: &[&Change], summary_suffix: &str) -> Report {
     let mut targets_by_change = BTreeMap::<_, Vec<_>>::new();
     for change in changes {

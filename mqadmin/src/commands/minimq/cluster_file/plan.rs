@@ -1,5 +1,4 @@
-//! The plan of `mqadmin diff` and `apply`: the changes that make a cluster match a cluster file (its YAML description),
-//! the errors in that file, and the changes that may lose messages. A "set" is a broker set: a master and its slaves.
+//! The changes that make a cluster match its file, with the file's errors and the losses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -22,15 +21,13 @@ use crate::queries::settings::{Settings, differing_keys, value_text};
 
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The changes, in the order in which they are applied.
+    /// In the order in which they are applied.
     pub(super) changes: Vec<Change>,
     pub(super) errors: Vec<Diagnostic>,
-    /// Changes that may lose messages, and so need `--allow-loss`.
     pub(super) losses: Vec<Diagnostic>,
     /// The new configurations, by topic name, of ordered topics whose queue count changes. These topics are resized
     /// before any other change.
     pub(super) resizes: BTreeMap<String, PlannedConfigs>,
-    /// The cluster-wide store of settings, if the cluster has one.
     pub(super) catalog: Option<CatalogView>,
 }
 
@@ -44,8 +41,8 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// The request that applies a change. Of the attributes (free-form settings) of a topic, group or account, it carries
-/// only those that change. Each key has the prefix `+`, RocketMQ's notation for "add or update".
+/// The request that applies a change. Of the attributes of a topic, group or account, it carries only those that
+/// change, as `+key`.
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {
@@ -128,7 +125,6 @@ impl Plan {
         add_once(&mut self.losses, Diagnostic::new(path, text));
     }
 
-    /// Returns the value of `result`, or records its error for the YAML key at `path`.
     pub(super) fn ok_or_add_error<T>(
         &mut self,
         path: &[&str],
@@ -137,8 +133,7 @@ impl Plan {
         result.map_err(|error| self.add_error(path, error)).ok()
     }
 
-    /// Records a risk (a harmful side effect of a change) as an error, a possible loss or a warning, and returns how
-    /// `apply` reacts to it. `path` is the YAML key that causes the risk.
+    /// Records a risk as an error, a loss or a warning, and returns how `apply` reacts to it.
     pub(super) fn add_risk(
         &mut self,
         cx: &Context,
@@ -161,7 +156,6 @@ impl Plan {
     }
 
     /// Returns the valid attributes, normalized as a broker stores them, and records an error for each invalid one.
-    /// `owner` is the kind of object that has the attributes, such as a topic.
     pub(super) fn checked_attributes(
         &mut self,
         path: &[&str],

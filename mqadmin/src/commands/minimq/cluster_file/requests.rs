@@ -1,9 +1,8 @@
 //! Sends the changes that `mqadmin apply` has planned to masters and name servers.
 //!
-//! A plan has a separate `Change` for each broker set (a master and its slaves): a new topic on three sets is three
-//! changes. Without a catalog (the cluster-wide store of settings), each goes to its own set's master. With a catalog,
-//! identical changes are merged into one `Step`, which goes to a single master, the *proposer*. That master writes it
-//! to the catalog, from which all masters apply it.
+//! A plan has a separate `Change` for each set: a new topic on three sets is three changes. Without a catalog, each
+//! goes to its own set's master. With a catalog, identical changes are merged into one `Step`, which goes to the
+//! proposer.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -43,8 +42,7 @@ pub(super) struct SendOutcome<'c> {
     last_master_addr: &'c str,
 }
 
-/// One request and the changes that it applies. With a catalog, one request covers the identical changes of several
-/// sets.
+/// One request and the changes that it applies.
 struct Step<'c> {
     /// The address of the master that gets the request. Empty for the name servers.
     addr: &'c str,
@@ -80,8 +78,6 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             Request::Topic(topic) => Some(topic),
             _ => None,
         };
-        // Send directly to the set's master if there is no catalog, or for a topic that the catalog does not manage
-        // (system, retry and dead-letter topics).
         let Some(catalog) = plan
             .catalog
             .as_ref()
@@ -93,8 +89,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
                 .push(Step::new(change));
             continue;
         };
-        // Merge the identical changes of several sets into one step. For a topic they must also have the same
-        // placement: queue counts and permission.
+        // Changes of a topic are merged only if they also have the same placement.
         let steps = by_master.entry(&catalog.proposer).or_default();
         let placement = topic.map(|topic| Placement::of(topic));
         let index = *step_index_by_change
@@ -126,8 +121,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // Wait until the other masters have caught up with the catalog. The empty list skips the check for entries that
-        // they failed to apply: `apply` finds those when it compares the cluster with the file again.
+        // The empty list skips the check for entries that they failed to apply: `apply` finds those when it compares
+        // the cluster with the file again.
         sent.failures.extend(
             wait_until_applied(
                 cx,
@@ -142,8 +137,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         .changes
         .iter()
         .partition(|change| change.master.is_some());
-    // The changes at the name servers are order configurations: the fixed queue lists of ordered topics. Such a list
-    // must not name queues that a set lacks, so store it only if all changes of its topic have succeeded.
+    // The changes at the name servers are order configurations. One must not name queues that a set lacks, so store it
+    // only if all changes of its topic have succeeded.
     name_server_changes.retain(|order| {
         let is_of_topic = |change: &&&Change| change.subject == order.subject;
         set_changes.iter().filter(is_of_topic).count()

@@ -1,5 +1,5 @@
-//! Reads and parses a cluster file (the YAML that `mqadmin apply` reads) within limits on size and depth, and finds the
-//! line numbers of its keys for error messages.
+//! Reads and parses a cluster file within limits on size and depth, and finds the line numbers of its keys for error
+//! messages.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -109,7 +109,6 @@ impl SourceFile {
             })
     }
 
-    /// Formats the first `MAX_LISTED` diagnostics, each with its file name and line number.
     pub(super) fn describe(&self, diagnostics: &[Diagnostic]) -> Vec<String> {
         let listed = diagnostics
             .iter()
@@ -134,7 +133,6 @@ impl SourceFile {
             .collect()
     }
 
-    /// Fails with `reason` and the diagnostics, if there are any.
     pub(super) fn fail_if_any(
         &self,
         diagnostics: &[Diagnostic],
@@ -156,8 +154,7 @@ impl SourceFile {
         }
     }
 
-    /// Validates the document. If the key path `stop_at` exists, fails there on purpose: the error then has that key's
-    /// line number.
+    /// Validates the document with a `Walk`.
     fn walk(&self, stop_at: &[String]) -> Result<(), serde_yaml_ng::Error> {
         let walk = Walk {
             stop_at,

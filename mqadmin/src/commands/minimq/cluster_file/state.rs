@@ -1,6 +1,4 @@
-//! Reads the current topics, groups, filters, users and quotas from the master of each broker set (a master and its
-//! slaves). `mqadmin export` prints this state; `diff` and `apply` compare it with a cluster file, the YAML description
-//! of the desired state. The catalog, if the cluster has one, is its cluster-wide store of settings.
+//! Reads the current topics, groups, filters, users and quotas from the master of each set.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +31,8 @@ pub(super) struct SetState {
     pub(super) groups: BTreeMap<String, FullGroup>,
     pub(super) filters: DeployedFilters,
     pub(super) access: AccessState,
-    /// The upper limit for a topic's retention time (`reserve.time`). `None` if the broker has an archive (tiered
-    /// storage), or its settings cannot be read.
+    /// The upper limit for a topic's retention time (`reserve.time`). `None` if the broker has an archive, or its
+    /// settings cannot be read.
     pub(super) max_retention_hours: Option<i64>,
 }
 
@@ -50,7 +48,6 @@ pub(super) struct AccessState {
 }
 
 impl ClusterState {
-    /// Whether the set takes new topics.
     pub(super) fn is_active(&self, set: &SetState) -> bool {
         self.catalog
             .as_ref()
@@ -67,8 +64,7 @@ impl ClusterState {
             && self.sets.iter().any(|other| write_queues(other) > Some(0))
     }
 
-    /// Removes each topic from the sets that it is leaving. Those queues are only being drained, so an export must not
-    /// describe them.
+    /// The queues at a set that a topic is leaving are only being drained, so an export must not describe them.
     pub(super) fn forget_leaving_topics(&mut self) {
         for index in 0..self.sets.len() {
             let mut topics = self.sets[index].topics.clone();
@@ -89,7 +85,6 @@ impl ClusterState {
                 .iter()
                 .filter(|(_, set)| set.master().is_none() && !set.is_retired()),
         );
-        // Return early if no set is down.
         let Some(running_set) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
             return Ok(());
         };
@@ -130,7 +125,6 @@ impl SetState {
         self.master.addr.is_empty()
     }
 
-    /// The filter that is attached to `group` for `topic`, with its settings.
     pub(super) fn attachment(&self, group: &str, topic: &str) -> Option<&FilterAttachment> {
         let mut all = self
             .filters
@@ -153,16 +147,15 @@ pub(super) async fn read(
         .catalog(cx)
         .await?;
     if let Some(catalog) = &catalog {
-        // Keep the sets that have joined the catalog (and so have a state) and were not retired, that is, removed from
-        // the cluster.
+        // Keep the sets that have joined the catalog, and so have a state, and were not retired.
         masters.retain(|master| {
             catalog
                 .sets
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // `cx.reach` records the servers that could not be reached, which fail the check below. For `diff` and `apply`,
-        // exempt the catalog's sets: one that is down gets the changes from the catalog later.
+        // For `diff` and `apply`, exempt the catalog's sets from the check below: one that is down gets the changes
+        // from the catalog later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }

@@ -1,10 +1,4 @@
-//! Plans the changes that make each broker set (a master and its slaves) match the `topics` section of a cluster file,
-//! the YAML that `mqadmin apply` reads. Also reports changes that may lose messages (*risks*).
-//!
-//! - An ordered topic's *order configuration* is its queue count at each set, stored at the name servers.
-//! - The *catalog* is the optional cluster-wide store of settings. It decides which sets have a topic.
-//! - A set is *active* if it takes new topics. A topic is *leaving* a set once its write queues have been moved
-//!   elsewhere.
+//! Plans the `topics` section, with the risks and the order configuration of each topic.
 
 use std::slice;
 use std::sync::Arc;
@@ -28,8 +22,6 @@ use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_broker_topic, reserve_hours};
 
-/// Plans one topic: chooses its sets, computes its new configuration at each, checks the risks of the whole change, and
-/// updates its order configuration.
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
@@ -49,7 +41,6 @@ pub(super) async fn plan(
     let mut planned = PlannedConfigs::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
-    // Ignore the catalog for the topics that it does not manage: system, retry and dead-letter topics.
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
     // The risk check identifies a set by its name with a catalog, and by its master's address without one.
     let id_of = |set: &SetState| match catalog {
@@ -107,7 +98,6 @@ pub(super) async fn plan(
             write_queues.insert(&*set.master.broker_name, after.write_queue_nums);
         }
         let settings = of_topic(&after);
-        // The request carries only the changed attributes, as `+key`.
         after.extras.attributes = prefixed_changes(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
             after.extras.attributes,
@@ -123,7 +113,6 @@ pub(super) async fn plan(
             Request::Topic(after),
         );
     }
-    // Check the risks across all sets. If an ordered topic's queues change, `apply` resizes it with its sends paused.
     let current_configs = sets
         .iter()
         .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
@@ -149,7 +138,6 @@ pub(super) async fn plan(
     Ok(())
 }
 
-/// The sets that the entry names (by default all), without those that cannot take the topic.
 fn chosen_sets<'s>(
     plan: &mut Plan,
     state: &'s ClusterState,
@@ -220,7 +208,6 @@ fn apply_entry(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> 
     topic
 }
 
-/// The YAML path of a topic's setting, for error messages.
 fn path_of<'p>(name: &'p str, entry: &Topic, keys: &[&'p str]) -> Vec<&'p str> {
     match keys {
         ["readQueueNums" | "writeQueueNums"] if entry.queues.is_some() => {

@@ -1,6 +1,5 @@
-//! Plans the changes that make each broker set (a master and its slaves) match the `users` and `quotas` sections of a
-//! cluster file, the YAML that `mqadmin apply` reads. Each change of a user is first applied to a scratch `Users`
-//! table, the type that brokers use, which validates and normalizes it.
+//! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch `Users` table, the type
+//! that brokers use, which validates and normalizes it.
 
 use minimq_common::acl::internal::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -14,8 +13,6 @@ use crate::connection::context::Context;
 use crate::operations::topics::prefixed_changes;
 use crate::queries::settings::{Settings, policy_type, settings_from_attributes, user_settings};
 
-/// Plans one user of the file, with its policies, at each set. The file holds no password, only the name of an
-/// environment variable that has it.
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {
     if let Some(set) = sets.iter().find(|set| !set.access.authentication_enabled) {
         return plan.add_error(
@@ -184,12 +181,10 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
         let quotas = plan.checked_attributes(&path, Owner::Account, given);
         for set in sets {
             let before = set.access.quotas.get(account);
-            // Skip the set if no quota changes.
             let Some(changes) = prefixed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
-            // Report a quota for an unknown user. Skip this check if the set also has a `plain_acl.yml`, which may
-            // define the account.
+            // A `plain_acl.yml` may define an account that is no user.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)

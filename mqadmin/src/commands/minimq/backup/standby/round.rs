@@ -43,7 +43,6 @@ impl From<Failure> for RoundFailure {
     }
 }
 
-/// Divides a range of the log into parts that lie within one file each.
 pub(super) fn parts(range: Range<i64>, file_size: i64) -> impl Iterator<Item = Range<i64>> {
     let part_from = move |from: i64| {
         (from < range.end).then(|| from..end_of_first_part(from..range.end, file_size))
@@ -170,7 +169,6 @@ impl<'f> Follower<'f> {
         })
     }
 
-    /// Why the source's log does not continue the copy, if so.
     async fn find_mismatch(
         &self,
         source: &Source<'_>,

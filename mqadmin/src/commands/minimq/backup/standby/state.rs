@@ -128,7 +128,6 @@ impl StandbyFolder {
         state.map(Some).ok_or_else(|| damaged(&path))
     }
 
-    /// Fails unless the copy can become a store.
     pub(super) fn read_complete(&self) -> Result<(State, Complete), Failure> {
         let root = self.root.display();
         let state = self.read()?.ok_or_else(|| {
@@ -191,7 +190,6 @@ impl StandbyFolder {
         Ok(join_queue_lists(&lists, state.end))
     }
 
-    /// Turns the folder into a broker's store.
     pub(super) fn finish(&self, state: &State) -> Result<(), Failure> {
         let queue_list = self.queue_list(state)?;
         let log = self.resume(state)?;
