@@ -1,9 +1,4 @@
-//! `Context`, which every `mqadmin` command receives: the cluster client, the common options and the output format,
-//! with helpers that list brokers and query many servers concurrently.
-//!
-//! A broker *set* is a master (id 0) and its slaves. A set that a command needs but cannot use is recorded in `reach`
-//! as *unreached*. The command then reports it and exits with status 4, which means that it covered only part of the
-//! cluster.
+//! `Context`, which every command receives, with helpers that list brokers and query many servers concurrently.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -27,12 +22,10 @@ use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 use crate::output::report::{OutputFormat, Report};
 
-/// How many servers are asked at the same time by default.
 const DEFAULT_PARALLELISM: usize = 16;
 
 const DEFAULT_NAME_SERVER: &str = "127.0.0.1:9876";
 
-/// The context of a command.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) admin: Admin,
@@ -43,7 +36,6 @@ pub(crate) struct Context {
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
-    /// Collects warnings and unreachable broker sets, which are reported when the command ends.
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
     /// The brokers by cluster, as fetched just before the command. Only the command's first lookup uses this copy, so
@@ -51,7 +43,7 @@ pub(crate) struct Context {
     pub(crate) prefetched_clusters: Rc<RefCell<Option<ClusterInfo>>>,
 }
 
-/// A registered broker: its cluster, the name of its set, its id in the set (0 for the master) and its network address.
+/// A registered broker. `broker_name` names its set, in which the master has the `id` 0.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BrokerAddress {
     pub(crate) cluster: String,
@@ -61,7 +53,6 @@ pub(crate) struct BrokerAddress {
 }
 
 impl Context {
-    /// Connects to the cluster that the options name, with their account.
     pub(crate) async fn connect(common: CommonArgs, tls: &TlsKeys) -> Result<Self, Failure> {
         Self::connect_shared(Rc::new(common), tls).await
     }
@@ -268,7 +259,6 @@ impl Context {
         (successes, failures)
     }
 
-    /// Fetches the clusters, their brokers and their catalogs (cluster-wide settings) from the name servers.
     pub(crate) async fn topology(&self) -> Result<Topology, Error> {
         // Discard the prefetched copy, so that no later lookup returns older data than this one.
         self.prefetched_clusters.take();
@@ -291,7 +281,7 @@ impl Context {
         brokers_in(&info, cluster)
     }
 
-    /// Like `list_brokers`, but makes the command exit with status 4 if a set has no registered broker.
+    /// Like `list_brokers`, but records a set without a registered broker as unreached.
     pub(crate) async fn members(
         &self,
         cluster: Option<&str>,
@@ -299,7 +289,7 @@ impl Context {
         self.reachable(cluster, Needs::AnyMember).await
     }
 
-    /// The masters of one cluster or of all. The command ends with status 4 if a set has none.
+    /// The masters of one cluster or of all. Records a set without one as unreached.
     pub(crate) async fn masters(
         &self,
         cluster: Option<&str>,
@@ -321,14 +311,13 @@ impl Context {
         Ok(brokers)
     }
 
-    /// Makes the command exit with status 4 if any set lacks the kind of broker that `needs` names. For commands that
-    /// choose their brokers in another way.
+    /// Records each set that lacks the kind of broker that `needs` names. For commands that choose their brokers in
+    /// another way.
     pub(crate) async fn record_all_unreached_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
 
-    /// Makes the command exit with status 4 if a set of this topic's clusters is down, because that set may have the
-    /// topic.
+    /// Records each set of this topic's clusters that is down, because it may have the topic.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),
@@ -347,8 +336,8 @@ impl Context {
                 Needs::AnyMember,
             );
         }
-        // A running set can also be missing from the route because it has not joined the catalog (the cluster-wide
-        // store of settings), so ask the masters of the sets that the route omits.
+        // A running set can also be missing from the route because it has not joined the catalog, so ask the masters of
+        // the sets that the route omits.
         let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
         let omitted_sets = sets
             .filter(|(name, _)| sets_in_route.iter().all(|set| set.broker_name != **name))
@@ -375,7 +364,7 @@ impl Context {
         }
     }
 
-    /// The address of a broker. `broker` is an address, or the name of a master.
+    /// `broker` is an address, or the name of a master.
     pub(crate) async fn broker_addr(&self, broker: &str) -> Result<String, Failure> {
         if broker.contains(':') {
             return Ok(broker.to_owned());
@@ -403,7 +392,6 @@ fn given_name_servers(common: &CommonArgs) -> Option<String> {
         .or_else(minimq_common::names::from_environment)
 }
 
-/// Brokers of one cluster or of all.
 pub(crate) fn brokers_in(
     info: &ClusterInfo,
     cluster: Option<&str>,

@@ -1,6 +1,5 @@
-//! `Reach` collects, while an mqadmin command runs, its warnings and the broker sets (each a master and its slaves)
-//! that it targets but cannot reach. The code that selects brokers records them here, and the command runner adds them
-//! to the result. So no command can forget to report them.
+//! `Reach` collects a command's warnings and unreached sets. The code that selects brokers records them here, and the
+//! command runner adds them to the result. So no command can forget to report them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +17,6 @@ pub(crate) enum Needs {
 
 #[derive(Default)]
 pub(crate) struct Reach {
-    /// The set name of each broker address.
     set_by_address: RefCell<BTreeMap<String, String>>,
     /// Why each unreached set was not reached, by set name.
     unreached: RefCell<BTreeMap<String, String>>,
@@ -86,8 +84,7 @@ impl Reach {
         }
     }
 
-    /// Stops reporting these sets. Used when the change is stored in the cluster-wide settings at the name servers,
-    /// from which the sets will get it when they are back.
+    /// Stops reporting these sets, because they get the change from the catalog when they are back.
     pub(crate) fn forget<'s>(&self, sets: impl Iterator<Item = &'s String>) {
         for set in sets {
             self.unreached.borrow_mut().remove(set);

@@ -1,7 +1,4 @@
 //! Resolves a command's `-b` (broker) and `-c` (cluster) options to broker addresses.
-//!
-//! A broker *set* is a master and its slaves. If the cluster has a *catalog* (a cluster-wide store of settings), a
-//! change is not sent to every set. It goes to one master, the *proposer*, which submits it to the catalog.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +50,6 @@ impl Target {
         self.broker.is_some() || self.cluster.is_some()
     }
 
-    /// This target if it is given, and otherwise the only cluster.
     pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
         // Users of Kafka's tools may pass a setting as `-c key=value`. Point them to `--set`.
         if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
@@ -144,7 +140,6 @@ impl Target {
         }
     }
 
-    /// The address of the `-b` broker, or those of the `-c` cluster: its masters or all its brokers, as `needs` says.
     pub(crate) async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
         if let Some(broker) = &self.broker {
             return Ok(vec![cx.broker_addr(broker).await?]);
@@ -168,8 +163,6 @@ impl Target {
         topic: &str,
     ) -> Result<Vec<String>, Failure> {
         if !self.is_given() {
-            // A set that is down is missing from the route, but may have the topic. Make the command report an
-            // incomplete result in that case.
             cx.record_unreached_sets_of_topic(topic).await?;
         }
         let sets = SetFilter::of_cluster(cx, self.cluster.as_deref()).await?;

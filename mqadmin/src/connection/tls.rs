@@ -1,6 +1,6 @@
 //! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration. In order of precedence,
-//! they come from the command-line options, the file of `--tls-config` or else a saved context (a named connection
-//! profile), and environment variables.
+//! they come from the command-line options, the file of `--tls-config` or else a saved context, and environment
+//! variables.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,7 +25,6 @@ const CHOICES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The `tls.` keys of a command.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsKeys(pub(crate) HashMap<String, String>);
 
@@ -62,8 +61,7 @@ impl TlsKeys {
         Ok(keys)
     }
 
-    /// Validates and normalizes the values of the `CHOICES` keys. A misspelt value would otherwise silently turn off
-    /// encryption or a check.
+    /// A misspelt value of a key in `CHOICES` would otherwise silently turn off encryption or a check.
     fn validate_and_normalize(&mut self) -> Result<(), Failure> {
         for (key, choices) in CHOICES {
             let Some(value) = self.get(key).filter(|value| !value.is_empty()) else {

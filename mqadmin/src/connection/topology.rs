@@ -1,6 +1,6 @@
-//! Reads the clusters and their broker sets (each a master and its slaves). Name servers soon forget a set that is
-//! down, so where a cluster has a catalog (a cluster-wide store of settings), the catalog decides which sets exist. It
-//! is read from a broker's copy, because only administrators may read it at the name servers.
+//! Reads the clusters and their broker sets. Name servers soon forget a set that is down, so where a cluster has a
+//! catalog, the catalog decides which sets exist. It is read from a broker's copy, because only administrators may read
+//! it at the name servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use minimq_protocol::internal::catalog::sets::CatalogMembership;
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct Topology {
     /// The registered brokers. Each cluster's list of sets also has those that are down, unless an operator has retired
-    /// (removed) them.
+    /// them.
     pub(crate) info: ClusterInfo,
     pub(crate) catalogs: Vec<CatalogView>,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Topology {
 #[derive(Clone)]
 pub(crate) struct CatalogView {
     pub(crate) cluster: String,
-    /// The address of the master through which changes of the catalog are made.
+    /// The address of the proposer.
     pub(crate) proposer: String,
     pub(crate) sets: BTreeMap<String, SetView>,
 }
@@ -43,7 +43,6 @@ impl Topology {
         for cluster in clusters {
             catalogs.extend(CatalogView::read(admin, &info, cluster).await);
         }
-        // Add each catalog's sets to its cluster's list. Drop the retired ones, unless they still have a master.
         for catalog in &catalogs {
             let names = info
                 .cluster_addr_table
@@ -145,7 +144,6 @@ impl CatalogView {
         self.sets.get(set)?.state
     }
 
-    /// Whether the set takes new topics.
     pub(crate) fn is_active(&self, set: &str) -> bool {
         self.state_of(set) == Some(SetState::Active)
     }
