@@ -20,7 +20,6 @@ use crate::output::dry_run;
 use crate::output::text::{self, quoted};
 use crate::queries::progress::group_stats;
 
-/// Maximum number of groups listed on a confirmation page.
 const MAX_LISTED_GROUPS: usize = 10;
 
 impl Action {
@@ -47,7 +46,6 @@ impl Action {
             form.form method="post" action=(self.path) {
                 @for field in self.fields {
                     @let value = if is_given(field) { fields.verbatim(field.name) } else { field.initial };
-                    // The first empty field gets the focus.
                     @let is_first = first_empty.is_some_and(|first| first.name == field.name);
                     label {
                         (field.label)
@@ -67,7 +65,6 @@ impl Action {
         })
     }
 
-    /// Shows the action's effect, a button that submits it with a one-time token, and the equivalent shell command.
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.issue()?;
@@ -151,7 +148,6 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
     match action.kind {
         Kind::Settings(change) => change.preview_effect(action, site, fields).await,
         Kind::Retention => retention::preview_effect(&site.cx, fields).await,
-        // The flag is true for a replay, and false for a discard.
         Kind::Replay => dead_letters::preview_effect(site, fields, true).await,
         Kind::Discard => dead_letters::preview_effect(site, fields, false).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
@@ -229,7 +225,6 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
     }
 }
 
-/// How many messages a group would receive again, and how many it would skip, after an offset reset.
 #[derive(Default)]
 struct ResetEffect {
     redelivered: i64,
@@ -311,7 +306,6 @@ pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Resu
             false => done.with_failures(cx.reach.take_unreached()).banner(),
         })
     });
-    // The outer result is that of the task, and the inner one that of the action.
     let done = done
         .await
         .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;

@@ -23,7 +23,6 @@ const PATH: &str = "/dead-letters";
 /// Maximum number of characters of an error in the list. The message's own page shows the full text.
 const MAX_ERROR_CHARS: usize = 200;
 
-/// URL of the page that lists a group's dead letters.
 pub(super) fn url_of(group: &str) -> String {
     page_url(PATH, &[("group", group)])
 }
@@ -95,7 +94,6 @@ fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
         })
 }
 
-/// One page of a group's dead letters, oldest first, with a search form and buttons that act on all matches.
 async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let form = search_form(
@@ -175,7 +173,6 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.failures))
 }
 
-/// The text of the confirmation page: what a replay (sending the selected letters again) or a discard will do.
 pub(super) async fn preview_effect(
     site: &Site,
     fields: &Fields,

@@ -1,4 +1,4 @@
-//! Caches the result of the last diagnosis (a slow, cluster-wide search for problems) for the web console's pages.
+//! Caches the last diagnosis, which is too slow to repeat for each page.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
@@ -9,9 +9,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::diagnosis::Diagnosis;
 
-/// How long the page waits for a diagnosis that is running.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// A result older than this is replaced by a new diagnosis.
 const MAX_AGE_MS: i64 = 60_000;
 /// A diagnosis that has failed is repeated after this time.
 const RETRY_MS: i64 = 10_000;
@@ -19,14 +17,12 @@ const RETRY_MS: i64 = 10_000;
 /// When a diagnosis finished, in ms since 1970, and its result.
 pub(super) type FinishedDiagnosis = (i64, Result<Diagnosis, Failure>);
 
-/// The last diagnosis, and whether one is running.
 #[derive(Default)]
 pub(super) struct DiagnosisCache {
     pub(super) is_running: Cell<bool>,
     /// Whether the cluster is known to have changed since the last diagnosis began.
     pub(super) is_outdated: Cell<bool>,
     pub(super) last: RefCell<Option<FinishedDiagnosis>>,
-    /// Notified when a running diagnosis finishes.
     pub(super) ended: Notify,
 }
 
@@ -55,7 +51,6 @@ impl DiagnosisCache {
         .ok()
     }
 
-    /// Waits up to `MAX_WAIT` for a running diagnosis to finish.
     pub(super) async fn wait(&self) {
         if self.is_running.get() {
             let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;

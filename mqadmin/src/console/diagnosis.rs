@@ -1,6 +1,5 @@
-//! The web console's diagnosis page, which lists the problems ("findings") in the cluster. A diagnosis may take many
-//! seconds, so it runs in the background; a request waits only briefly for it, and the page shows the last result.
-//! `Site` is the console's shared state, and `Fields` are the request's query parameters.
+//! The diagnosis page. A diagnosis may take many seconds, so it runs in the background; a request waits only briefly
+//! for it, and the page shows the last result.
 
 use std::rc::Rc;
 
@@ -26,7 +25,6 @@ pub(super) async fn refresh_if_stale(site: &Rc<Site>) {
     }
 }
 
-/// Starts a diagnosis in the background, unless one is running.
 fn start_diagnosis(site: &Rc<Site>) {
     if site.diagnoses.is_running.replace(true) {
         return;
@@ -52,7 +50,6 @@ fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
         })
 }
 
-/// The text of a finding, with a link to its consumer group.
 fn finding_text(finding: &Finding) -> Markup {
     let group = finding.group.as_deref();
     match group.and_then(|group| Some((group, split_at_name(&finding.subject, group)?))) {
@@ -123,8 +120,7 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // Start a diagnosis if the user has clicked "Diagnose again", or the last one is stale. A page for one kind of
-    // finding keeps a stale result, because the user came to it from that result's overview.
+    // A page for one kind of finding keeps a stale result, because the user came to it from that result's overview.
     if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
     {
         start_diagnosis(site);
@@ -136,7 +132,6 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
         _ if diagnoses.is_running.get() => {
             let refresh = ("refresh", fields.get("refresh"));
             let kind = ("kind", fields.get("kind"));
-            // Reload the page in 2 s.
             page.redirect = Some((2, page_url("/diagnosis", &[kind, refresh])));
             html! {
                 (banner("", "The diagnosis is running.", html! { p { "Checking whether consumers make progress can take ten seconds." } }))

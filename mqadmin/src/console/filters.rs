@@ -1,7 +1,4 @@
-//! The web console's pages of message filters: the deployed filter versions, their attachments, and the filters running
-//! in filter servers. An attachment applies a deployed filter to one consumer group and topic; its `totals` have its
-//! settings, and its counters summed over all brokers. A mismatch is a value in a message that a filter expression
-//! could not compare.
+//! The pages of message filters: the deployed versions, their attachments, and the filters running in filter servers.
 
 use maud::{Markup, Render, html};
 use minimq_client::admin::ClusterFilters;
@@ -49,7 +46,6 @@ fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
         .text("Brokers", |row| row.brokers.join(", "))
 }
 
-/// The "Filters" section of a consumer group's page.
 pub(super) fn group_section(attached: &[Attachment]) -> Markup {
     html! {
         @if !attached.is_empty() {
@@ -101,7 +97,6 @@ fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
     }
 }
 
-/// Renders a filter's log lines or failures, newest first.
 fn log_entries(heading: &str, notes: &[FilterNote]) -> Markup {
     let newest_first = Vec::from_iter(notes.iter().rev());
     let table = Table::of(&newest_first)
@@ -113,7 +108,7 @@ fn log_entries(heading: &str, notes: &[FilterNote]) -> Markup {
     }
 }
 
-/// The page of one attachment. If brokers disagree about it, each variant gets its own section.
+/// If brokers disagree about the attachment, each variant gets its own section.
 pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let all = site.cx.admin.deployed_filters().await?;
@@ -143,7 +138,6 @@ pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page
     )
 }
 
-/// The table of running filters, each paired with the address of its filter server.
 fn running_table(filters: &[(&String, &FilterStats)]) -> impl Render {
     let micros = |nanos: i64| format!("{:.1}", nanos as f64 / 1e3);
     Table::of(filters)

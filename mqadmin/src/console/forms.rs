@@ -14,23 +14,19 @@ pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 enum CliArgument {
     /// As a positional argument, like `Orders` in `topic create Orders`.
     Positional,
-    /// As the value of this option.
     Value(&'static str),
     /// With `--set`, under the field's name.
     Setting,
     /// As this flag, if the value is true.
     Flag(&'static str),
-    /// Not passed.
     Unused,
 }
 
-/// A field of a form.
 pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) label: &'static str,
     pub(super) hint: &'static str,
     argument: CliArgument,
-    /// Initial value.
     pub(super) initial: &'static str,
     pub(super) is_required: bool,
 }
@@ -89,7 +85,6 @@ const DEAD_LETTER_FIELDS: &[Field] = &[
     filter_field("Message id", "id"),
 ];
 
-/// A change that the console offers.
 pub(super) struct Action {
     pub(super) path: &'static str,
     pub(super) title: &'static str,
@@ -142,7 +137,6 @@ impl Kind {
     }
 }
 
-/// A button that opens the action at the URL `target`. Destructive actions get a warning style.
 pub(super) fn button(label: &str, target: &str) -> Markup {
     let path = target.split('?').next().unwrap_or(target);
     let is_destructive = find(path).is_ok_and(|action| action.kind.is_destructive());
@@ -349,7 +343,6 @@ const ACTIONS: &[Action] = &[
     },
 ];
 
-/// An action that edits or deletes a topic or a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     EditTopic,
@@ -386,7 +379,6 @@ impl Change {
     }
 }
 
-/// Whether the page at this path is a form.
 pub(super) fn is_form(path: &str) -> bool {
     find(path).is_ok()
 }
@@ -397,7 +389,6 @@ pub(super) fn find(path: &str) -> Result<&'static Action, Failure> {
 }
 
 impl Action {
-    /// The command line that does the same as this action.
     pub(super) fn command_line(&self, fields: &Fields, name_servers: Option<&str>) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
         let option = name_servers.map(|servers| ["-n".to_owned(), servers.to_owned()]);

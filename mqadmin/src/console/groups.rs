@@ -48,7 +48,6 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (mut groups, broker_errors) = lag::read(cx, &masters, Scope::All).await?;
     groups.retain(|group| matches_search(&group.group, fields));
     let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
-    // The user's choice selects one element of this tuple: (number of members, consume rate, lag).
     order.sort(&mut groups, |group| {
         (
             group.members.len() as i64,
@@ -74,7 +73,6 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     Ok(Page::new("/groups", "Consumer groups", body).notices(broker_errors))
 }
 
-/// The current page of the list `id` on a group's page, and links to the list's other pages.
 fn paginate_list<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l [T], Markup) {
     paginate_section(Some(id), all, fields, "/group", &QUERY_PARAMS)
 }
@@ -82,7 +80,6 @@ fn paginate_list<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l
 fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Markup {
     let (members, member_page_links) =
         paginate_list("members", &connections.connection_set, fields);
-    // `extras.of(member)` is the version of the member's client library.
     let members = Table::of(members)
         .text("Client", |member| &member.client_id)
         .text("Address", |member| &member.client_addr)
@@ -106,7 +103,7 @@ fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Marku
     }
 }
 
-/// The queues from which the group receives and acknowledges messages one by one, instead of pulling by offset.
+/// The queues that the group consumes in receive mode.
 fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
     let (shown, page_links) = paginate_list("received", all, fields);
     let table = Table::of(shown)
@@ -123,7 +120,6 @@ fn pop_queues_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Mark
     html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (page_links) } }
 }
 
-/// The topics of a group.
 fn topics_table(group: &str, lags: &[(String, Lag)], fields: &Fields) -> impl Render {
     let table = Table::of(lags).text("Topic", |(topic, _)| topic_link(topic));
     super::lag::add_columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
@@ -147,8 +143,7 @@ fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// The address of one broker of each broker set (a master and its slaves). Asking only the sets with the group's retry
-/// topic would not do: the group can have offsets and a lag on others too.
+/// Asking only the sets with the group's retry topic would not do: the group can have offsets and a lag on others too.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     let mut brokers = cx.list_brokers(None).await?;
     // Keep each set's first broker, which is its master if it has one.
@@ -156,7 +151,6 @@ async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
     Ok(brokers.into_iter().map(|broker| broker.addr).collect())
 }
 
-/// A group's progress in each queue, and the errors of brokers that did not report it.
 async fn progress_of(
     cx: &Context,
     brokers: &[String],
@@ -210,7 +204,7 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     }
 }
 
-/// The page of one group. Data that cannot be read mostly becomes a notice, so that the rest is still shown.
+/// Data that cannot be read mostly becomes a notice, so that the rest is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;
@@ -227,7 +221,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     broker_errors.extend(lag_errors);
     let lag = lags.pop().unwrap_or_default();
     let is_complete = broker_errors.is_empty() && site.missing_master_notices().await.is_empty();
-    // Ask the members which queues they own, with a timeout: one that does not answer must not delay the page.
+    // A member that does not answer must not delay the page.
     let queue_owners = match members.connection_set.is_empty() {
         true => Ok(BTreeMap::new()),
         false => timeout(MAX_WAIT, owners(cx, group)).await,
@@ -255,7 +249,6 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         Err(failure) => (0, vec![failure.describe()]),
     };
 
-    // Build the tables, the largest lag first.
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());

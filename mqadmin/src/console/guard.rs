@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use minimq_client::Credentials;
 use minimq_common::http::Request;
 
-/// The rules for requests.
 pub(super) struct Guard {
     /// Whether the console listens on a non-loopback address. Then any IP address is accepted in the `Host` header.
     pub(super) is_exposed: bool,
@@ -19,14 +18,12 @@ pub(super) struct Guard {
     pub(super) account: Option<Credentials>,
 }
 
-/// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The `Host` header names another host.
     ForeignHost,
     /// A page of another site sent the request.
     ForeignOrigin,
-    /// The request has no credentials.
     NoAccount,
     /// The request names another account, or has a wrong secret key.
     WrongAccount,
@@ -34,7 +31,6 @@ pub(super) enum Refusal {
     Unverified,
 }
 
-/// The access key and secret key from an `Authorization: Basic` header.
 pub(super) struct BasicCredentials {
     pub(super) access_key: String,
     pub(super) secret_key: String,
@@ -71,8 +67,7 @@ impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
-        // For a request that may change something, check the `Origin` header if there is one. Browsers always send it
-        // with a form. Other programs send none, and are not subject to this check.
+        // Browsers always send `Origin` with a form. Other programs send none, and are not subject to this check.
         if !request.reads() && request.headers("Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));

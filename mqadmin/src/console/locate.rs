@@ -72,8 +72,7 @@ async fn search(site: &Site, key: &str, fields: &Fields) -> Result<KeyMatches, F
     search.run(&site.cx).await
 }
 
-/// Renders the search form and any results. `fields` are the URL's query parameters. The page belongs to no navigation
-/// tab, hence the `""` passed to `Page`.
+/// The page belongs to no navigation tab, hence the `""` passed to `Page`.
 pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
     let inputs = [
         input("key", "Key, or the producer's id", "order-17"),

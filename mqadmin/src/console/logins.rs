@@ -1,5 +1,5 @@
-//! Lets visitors sign in to the web console with any account of the cluster. Each account has its own `Site` (client,
-//! plot history and cached diagnosis), so that nobody sees data that was read with another account's rights.
+//! Lets visitors sign in to the web console with any account of the cluster. Each account has its own `Site`, so that
+//! nobody sees data that was read with another account's rights.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,7 +21,6 @@ const MAX_LOGINS: usize = 16;
 
 struct Login {
     account: Credentials,
-    /// The account's site, with the task that samples statistics for its plots.
     sampled: SampledSite,
 }
 
@@ -44,8 +43,7 @@ impl Logins {
         }
     }
 
-    /// Verifies the credentials and returns the account's site. Asks the brokers on every call, so that a deleted
-    /// account or an old password stops working at once.
+    /// Asks the brokers on every call, so that a deleted account or an old password stops working at once.
     pub(super) async fn site_of(
         &self,
         credentials: &BasicCredentials,

@@ -26,15 +26,13 @@ use crate::queries::failed_delivery::{FailureOutcome, failure_outcome};
 use crate::queries::locate::group_states;
 use crate::queries::one_queue::message_at;
 
-/// Maximum number of bytes shown of a text body.
 const MAX_TEXT_BYTES: usize = 64 * 1024;
-/// Maximum number of bytes shown in a hex dump.
 const MAX_HEX_BYTES: usize = 4096;
 /// The query fields that select a message.
 const MESSAGE_PARAMS: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
-/// Finds the messages with an id. An offset id, assigned by the broker, matches one message. An id assigned by the
-/// producer may match several, if the message was sent again.
+/// An offset id, assigned by the broker, matches one message. An id assigned by the producer may match several, if the
+/// message was sent again.
 pub(super) async fn find_by_id(
     cx: &Context,
     topic: &str,
@@ -163,7 +161,7 @@ fn group_state_badge(
     }
 }
 
-/// The page of one message. Dead letters and timed messages get no table of group states.
+/// Dead letters and timed messages get no table of group states.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let message = find(&site.cx, fields).await?;
     let record = message.record();
@@ -188,7 +186,6 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     groups.sort();
     let (groups, pagination_links) =
         paginate_section(Some("groups"), &groups, fields, "/message", &MESSAGE_PARAMS);
-    // Read the inputs of `group_state_badge`.
     let tracks = site
         .cx
         .map_concurrently(groups, async |group| {

@@ -10,14 +10,12 @@ use crate::output::text;
 use crate::queries::body_text::body_text;
 
 pub(super) const MESSAGES_PER_PAGE: usize = 30;
-/// Maximum number of characters of a body in the list.
 const MAX_PREVIEW_CHARS: usize = 120;
 
 /// The sort key of a message: store time (newest first), broker name, queue id and queue offset. Also the pagination
 /// cursor: a page begins after the last key of the previous page.
 pub(super) type SortKey = (Reverse<i64>, String, i32, Reverse<i64>);
 
-/// One message in the list.
 pub(super) struct MessageRow {
     pub(super) sort_key: SortKey,
     link: String,
@@ -83,7 +81,6 @@ pub(super) fn table_of(rows: &[MessageRow]) -> Table<'_, MessageRow> {
         .text("Body", |row| html! { code { (row.body) } })
 }
 
-/// The result of a search.
 #[derive(Default)]
 pub(super) struct SearchResults {
     pub(super) rows: Vec<MessageRow>,

@@ -16,8 +16,7 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::MAX_LOOKUP_RESULTS;
 
-/// Reads the pagination cursor of a search by key from the URL. It is the sort key of the previous page's last row:
-/// (store time, broker, queue id, queue offset), with the newest message first.
+/// The cursor of a search by key is the sort key of the previous page's last row.
 fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     let queue = i32::try_from(fields.number("after-queue")?).ok()?;
     let broker = fields.get("after-broker").to_owned();
@@ -78,12 +77,11 @@ async fn search_by_key_or_id(
     let next_page_start = matching_indexes.nth(MESSAGES_PER_PAGE);
     let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page_start.is_some();
     // The brokers' key index stores times only to the second. If one second has more matches than a lookup returns, the
-    // next lookup returns the same messages again, and paging cannot continue. Tell the user.
+    // next lookup returns the same messages again, and paging cannot continue.
     let notice = (has_more && rows.is_empty()).then(|| {
         format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
     });
     rows.truncate(next_page_start.unwrap_or(usize::MAX));
-    // Link to the next page, with the last row as its cursor.
     let older_link = rows.last().filter(|_| has_more).map(|(row, _)| {
         let (Reverse(ms), broker, queue, Reverse(offset)) = &row.sort_key;
         let (ms, queue, offset) = (ms.to_string(), queue.to_string(), offset.to_string());
@@ -171,8 +169,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         "/topics"
     };
     let mut page = Page::new(tab, title, body).notices(found.notices);
-    // A long scan is split over several requests. If it is unfinished, redirect the browser to its next step after 0
-    // seconds.
+    // A long scan is split over several requests. The browser is redirected to the next step at once.
     page.redirect = found.continue_url.map(|next| (0, next));
     Ok(page)
 }

@@ -1,8 +1,9 @@
 //! `mqadmin console`: a web interface to the cluster. This file starts it, as a command or embedded in another program.
 //!
-//! `server` handles HTTP, `guard` decides whether to admit a request, `perform` executes changes to the cluster, and
-//! most other modules are pages. A `SampledSite` is the pages' shared state, with a task that samples the cluster for
-//! the plots.
+//! `server` handles HTTP, `guard` decides whether to admit a request, `perform` makes changes to the cluster, and most
+//! other modules are pages. A page gets the `Site`, the console's state for one account, and the `Fields` of its query
+//! or form. An *action* is a change that the console offers. The *roster* lists the servers seen so far; one that is no
+//! longer registered is *missing*.
 
 mod actions;
 mod clients;
@@ -104,7 +105,6 @@ fn ip_address(text: &str) -> Result<IpAddr, WrongValue> {
     })
 }
 
-/// The console's base URL.
 fn base_url(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, Failure> {
     let address = listener.local_addr();
     let address = address.map_err(|error| Failure::io("cannot listen", error))?;
@@ -116,7 +116,6 @@ fn build_acceptor(tls: &TlsKeys) -> Result<HttpAcceptor, Failure> {
     HttpAcceptor::of_keys(|key| tls.get(key)).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-/// Binds `port`. If that fails and `allow_any_port` is set, binds a free port instead.
 fn listen(host: IpAddr, port: u16, allow_any_port: bool) -> Result<TcpListener, Failure> {
     let bind = |port| TcpListener::bind(SocketAddr::new(host, port));
     let listener = match bind(port) {
@@ -130,7 +129,7 @@ fn listen(host: IpAddr, port: u16, allow_any_port: bool) -> Result<TcpListener, 
     listener.map_err(refused)
 }
 
-/// Builds the request checks from the options. Fails if the console would serve other machines without an account.
+/// Fails if the console would serve other machines without an account.
 fn build_guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
     let guard = Guard {
         is_exposed: !args.host.is_loopback(),
@@ -203,8 +202,8 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
-    /// Binds `bind`, or a free port if that fails, spawns the console's thread, and waits until the thread has set up
-    /// its client. With `needs_login`, visitors sign in with their own accounts unless the console has one.
+    /// Falls back to a free port if `bind` fails, and returns when the console's thread has its client. With
+    /// `needs_login`, visitors sign in with their own accounts unless the console has one.
     pub(crate) fn start_on(
         name_servers: &str,
         bind: SocketAddr,

@@ -38,8 +38,6 @@ pub(super) fn skip_links(group: &str, queue: &MessageQueue, offset: i64) -> Mark
     }
 }
 
-/// The action buttons for a queue in which the group is at `offset`. "Skip one" appears only if the group has a
-/// backlog.
 pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: bool) -> Markup {
     html! {
         (button("Set offset", &action_url("/set-offset", group, queue, ("from", offset))))
@@ -47,7 +45,6 @@ pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: b
     }
 }
 
-/// The group's current position in the queue that the form names, and the offset change that the form requests.
 pub(super) async fn requested_offset_change<'f>(
     cx: &Context,
     kind: Kind,
@@ -72,7 +69,6 @@ pub(super) async fn requested_offset_change<'f>(
     Ok((position, change))
 }
 
-/// Renders what the requested action would do, for the operator to confirm.
 pub(super) async fn preview_effect(
     site: &Site,
     kind: Kind,

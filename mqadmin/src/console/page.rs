@@ -15,12 +15,9 @@ use crate::queries::ranking::Order;
 pub(super) const ROWS_PER_PAGE: usize = 50;
 /// How long a page waits for data that it can do without.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(4);
-/// Interval of automatic refreshes, seconds.
 const REFRESH_INTERVAL_S: u32 = 10;
-/// Maximum number of problems listed on one page.
 const MAX_NOTICES: usize = 5;
 
-/// The navigation bar.
 const TABS: [(&str, &str); 10] = [
     ("/", "Overview"),
     ("/topics", "Topics"),
@@ -36,7 +33,6 @@ const TABS: [(&str, &str); 10] = [
 
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f7ae5' d='M1 2h14v3H1zm0 5h10v3H1zm0 5h6v3H1z'/%3E%3C/svg%3E";
 
-/// The content of a page.
 pub(super) struct Page {
     pub(super) title: String,
     /// The entry of the navigation bar that the page belongs to.
@@ -91,7 +87,6 @@ impl Page {
         self
     }
 
-    /// A page with an error.
     pub(super) fn failed(failure: &Failure) -> Self {
         let (status, title) = match failure.kind() {
             _ if failure.is_denied() => ("403 Forbidden", "The cluster refused the request"),
@@ -117,7 +112,6 @@ impl Page {
         Self { tab, body, ..page }
     }
 
-    /// Renders the complete HTML document.
     pub(super) fn render_document(mut self, name_servers: &str) -> Markup {
         // Several requests to an unreachable server fail with the same error; list it once.
         self.notices = self
@@ -208,7 +202,6 @@ impl Fields {
         self.verbatim(name).trim()
     }
 
-    /// The value of a required field.
     pub(super) fn required(&self, name: &str) -> Result<&str, Failure> {
         let missing = || Failure::Usage(format!("the address of this page must contain {name}=…"));
         Some(self.get(name))
@@ -268,7 +261,6 @@ pub(super) fn page_url(path: &str, fields: &[(&str, &str)]) -> String {
     format!("{path}?{text}")
 }
 
-/// The URL of the page of the message at an offset of a queue.
 pub(super) fn message_url(topic: &str, broker: &str, queue: i32, offset: i64) -> String {
     let (queue, offset) = (queue.to_string(), offset.to_string());
     let params = [
@@ -298,7 +290,6 @@ pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
 
-/// How long ago a time was.
 pub(super) fn age(ms: i64) -> String {
     match text::now_ms().saturating_sub(ms) / 1000 {
         ..=0 => "just now".to_owned(),
@@ -313,7 +304,6 @@ pub(super) fn banner(kind: &str, headline: &str, details: Markup) -> Markup {
     html! { section class=(format!("banner {kind}")) role="status" { h2 { (headline) } (details) } }
 }
 
-/// The placeholder for an empty list.
 pub(super) fn empty(text: &str) -> Markup {
     html! { p.empty { (text) } }
 }
@@ -428,7 +418,6 @@ impl<'r, T> Table<'r, T> {
         })
     }
 
-    /// The cells of one row, with their headings.
     pub(super) fn row(&self, at: usize) -> impl Iterator<Item = (&'static str, Markup)> {
         let columns = self.columns.iter();
         columns.map(move |column| (column.heading, column.cells[at].clone()))
@@ -455,7 +444,6 @@ impl<T> Render for Table<'_, T> {
     }
 }
 
-/// A list of names and values.
 pub(super) fn definition_list<'n>(rows: impl IntoIterator<Item = (&'n str, Markup)>) -> Markup {
     html! {
         dl.facts { @for (name, value) in rows { div { dt { (name) } dd { (value) } } } }

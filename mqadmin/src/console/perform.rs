@@ -1,5 +1,4 @@
-//! Performs a web console action after the user has confirmed its form, and describes the result for the page. `Kind`
-//! is the action, and `Fields` are the submitted form fields.
+//! Performs a web console action after the user has confirmed its form, and describes the result for the page.
 
 use maud::html;
 use minimq_protocol::name;
@@ -152,7 +151,7 @@ async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     Ok(ActionResult::new(sentences).with_status(receipt.status))
 }
 
-/// Resets a group's offsets in a topic to `time`. Without a time, the group skips all messages.
+/// Without a `time`, the group skips all messages.
 async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<ActionResult, Failure> {
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let timestamp = time
@@ -175,7 +174,6 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Acti
         .with_failures(outcome.failures))
 }
 
-/// Changes a group's offset in a single queue: sets it, skips one message, or dead-letters one, as `kind` says.
 async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<ActionResult, Failure> {
     let (position, change) = one_queue::requested_offset_change(cx, kind, fields).await?;
     position.apply(cx, &change).await?;
@@ -223,7 +221,6 @@ async fn handle_dead_letters(
     Ok(ActionResult::new(sentences).with_failures(outcome.failures))
 }
 
-/// Cancels a timer message that has not been delivered yet.
 async fn recall(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let id = cx.admin.recall(fields.required("handle")?).await?;
     Ok(ActionResult::new(

@@ -129,7 +129,7 @@ fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], axis_top: f64, label: &str
     }
 }
 
-/// Formats a value. Small ones keep two decimals, so that a low rate is not rounded to zero.
+/// Small values keep two decimals, so that a low rate is not rounded to zero.
 fn format_value(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 {
         format!("{value:.2}")

@@ -11,7 +11,6 @@ pub(super) fn without_log_details(message: &str) -> String {
     // Drop the name server's error text, which only repeats that the topic is unknown.
     let before_remark = message.split(": No topic route info").next();
     let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
-    // Remove each span of text from `start` through `end`.
     for (start, end) in [
         (" (os error ", ")"),
         (" (CODE: ", ")"),

@@ -7,7 +7,6 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at, totals_note};
 
-/// Renders the quotas of all brokers. The URL's query parameters select the page of a long list.
 pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
     let brokers = site.cx.list_brokers(None).await?;
     let addrs: Vec<String> = brokers.iter().map(|broker| broker.addr.clone()).collect();
@@ -29,7 +28,6 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
     Ok(Page::new("/quotas", "Quotas", body).notices(broker_errors))
 }
 
-/// Each of `text`, `nowrap` and `number` adds a column in that style, given its heading and a function for its cells.
 fn quotas_table(quotas: &[Quota]) -> Table<'_, Quota> {
     Table::of(quotas)
         .text("Applies to", |Quota { usage, .. }| {

@@ -1,8 +1,5 @@
 //! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console's home page shows a
-//! snapshot, and its plots sample one periodically. Each snapshot also updates the `Roster`, the list of servers that
-//! the console has seen.
-//!
-//! A broker *set* is a master, which has broker id 0, and its slaves.
+//! snapshot, and its plots sample one periodically. Each snapshot also updates the roster.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +11,8 @@ use crate::output::text;
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::overview::{BrokerState, broker_states};
 
-/// The runtime stats that a broker reports, by name.
 pub(super) type StatsTable = BTreeMap<String, String>;
 
-/// The cluster at one moment.
 pub(super) struct StatsSnapshot {
     /// When the brokers were asked, ms since 1970.
     pub(super) time_ms: i64,
@@ -30,7 +25,6 @@ pub(super) struct StatsSnapshot {
 }
 
 impl StatsSnapshot {
-    /// Requests the stats of every broker and the lag of every master's groups, and updates `roster`.
     pub(super) async fn take(cx: &Context, roster: &RefCell<Roster>) -> Result<Self, Failure> {
         let time_ms = text::now_ms();
         let brokers = broker_states(cx).await?;

@@ -1,5 +1,5 @@
-//! The web console's replication page. For each broker set (a master and its slaves, each a `Node` here) it shows how
-//! many bytes each slave lags behind, and what that means for durability.
+//! The web console's replication page. For each broker set it shows how many bytes each slave lags behind, and what
+//! that means for durability.
 
 use maud::{Markup, Render, html};
 use minimq_protocol::body::HaClientRuntimeInfo;
@@ -13,13 +13,11 @@ use crate::failure::Failure;
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::overview::size;
 
-/// The replication status that a slave reports. `None` for a master.
 fn slave_status(node: &Node) -> Option<&HaClientRuntimeInfo> {
     let info = node.replication.as_ref().filter(|_| !node.is_master())?;
     Some(&info.ha_client_runtime_info)
 }
 
-/// A broker's replication state: its error if it has one, else a master's number of slaves or a slave's progress.
 fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
     if node.broker.stats.is_err() {
         return badge("bad", node.health().0);
@@ -34,8 +32,8 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         return html! { (badge("bad", word)) br; (problem) };
     }
     if node.is_master() {
-        // Count the connected slaves. Without a replication report, assume that all other running members are
-        // connected. Having no slave is fine for a broker that is configured to run alone (`IS_LONE_NODE`).
+        // Without a replication report, assume that all other running members are connected. Having no slave is fine
+        // for a broker that is configured to run alone (`IS_LONE_NODE`).
         return match info.map_or(set.running_count() - 1, |info| {
             info.ha_connection_info.len()
         }) {
@@ -46,7 +44,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
             }
         };
     }
-    // Compare the slave's lag with its copy speed in bytes per second. Up to one second of lag counts as keeping up.
+    // Up to one second of lag counts as keeping up.
     match (
         node.broker.lag_bytes,
         slave_status(node).map_or(0, |info| info.transferred_byte_in_second),
@@ -62,7 +60,6 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
     }
 }
 
-/// The table of one set. The replication columns are omitted if the set has no slaves, and are empty in a master's row.
 fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render {
     let mut table = Table::of(&set.nodes);
     // Brokers have node names only in a cluster of all-in-one `minimq node` processes.
@@ -111,7 +108,6 @@ fn durability_text(set: &BrokerSet) -> Option<&'static str> {
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let mut state = ClusterState::read(&site.cx, None).await?;
-    // Add the brokers that have stopped and that only the console still remembers.
     site.roster.borrow().merge_into(&mut state);
     let (sets, page_links) = paginate(&state.sets, fields, "/replication", &[]);
     let samples = site.samples.borrow();

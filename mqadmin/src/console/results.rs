@@ -15,7 +15,6 @@ pub(super) struct ActionResult {
     /// other actions.
     is_group_online: Option<bool>,
     warnings: Vec<String>,
-    /// The parts of the action that did not succeed.
     failures: Vec<String>,
 }
 

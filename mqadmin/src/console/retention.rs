@@ -1,5 +1,5 @@
 //! Topic retention in the web console: the section of a topic's page that shows its oldest messages on disk and in the
-//! archive (long-term storage outside the broker), and the action that changes the retention time.
+//! archive, and the action that changes the retention time.
 
 use maud::{Markup, html};
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
@@ -92,7 +92,6 @@ fn archive_cell(status: &ArchiveStatus, retention: &TopicRetention) -> Markup {
     }
 }
 
-/// The change that a form asks for.
 struct RetentionChange<'f> {
     topic: &'f str,
     target: Target,
@@ -125,7 +124,6 @@ impl<'f> RetentionChange<'f> {
         })
     }
 
-    /// The change in RocketMQ's syntax for topic attributes: `+key=value` sets one, and `-key` removes it.
     fn attribute_change(&self) -> String {
         match self.hours {
             Some(hours) => format!("+{}={hours}", RETENTION.name),
@@ -158,11 +156,9 @@ impl<'f> RetentionChange<'f> {
     }
 }
 
-/// Describes the change for the confirmation page, with the number of messages that a shorter retention would delete.
 pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
     let requested = RetentionChange::from_form(fields)?;
-    // Apply the change as a dry run, to validate it. The new context collects warnings and unreachable brokers in
-    // `cx.reach`.
+    // Apply the change as a dry run, to validate it.
     let common = CommonArgs {
         dry_run: true,
         timeout: cx.common.timeout,
@@ -192,7 +188,6 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
     })
 }
 
-/// Applies the change that the user has confirmed.
 pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let requested = RetentionChange::from_form(fields)?;
     let failures = requested.apply(cx).await?;

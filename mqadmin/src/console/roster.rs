@@ -8,13 +8,11 @@ use minimq_protocol::body::ClusterInfo;
 use crate::connection::context::BrokerAddress;
 use crate::queries::cluster::ClusterState;
 
-/// Maximum number of missing servers that are remembered.
 const MAX_MISSING: usize = 1_000;
 
 /// A group of interchangeable servers: a new member is assumed to replace a missing one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pool {
-    /// The master and the slaves with this broker name.
     BrokerSet(String),
     FilterServers,
 }
@@ -70,14 +68,12 @@ impl Roster {
             .retain(|name| self.absent_sets.contains(name));
     }
 
-    /// Replaces the registered servers. Those that have left become missing, and those that are back no longer are.
     fn set_registered(&mut self, registered: BTreeSet<Server>, now_ms: i64) {
         let room = MAX_MISSING - self.missing.len();
         for server in self.registered.difference(&registered).take(room) {
             self.missing.insert(server.clone(), now_ms);
         }
         let mut newcomers: Vec<&Server> = registered.difference(&self.registered).collect();
-        // A server that has come back leaves `missing`, and is not a newcomer.
         newcomers.retain(|server| self.missing.remove(*server).is_none());
         // Each server that was never seen replaces one missing server of its pool: a server in a container may come
         // back with another address.
@@ -116,8 +112,6 @@ impl Roster {
             }
             let set_pool = Pool::BrokerSet(set.name.clone());
             for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
-                // `get_or_insert_node` adds the broker to the set, marked as absent. Its broker id is not remembered, so 0 is a
-                // placeholder.
                 set.get_or_insert_node(addr, 0);
             }
         }
@@ -126,7 +120,6 @@ impl Roster {
             .retain(|set| !set.nodes.is_empty() || !self.dismissed_sets.contains(&set.name));
     }
 
-    /// Whether a server is missing, or an absent set has not been dismissed.
     pub(super) fn has_missing(&self) -> bool {
         !self.missing.is_empty() || self.absent_sets != self.dismissed_sets
     }
@@ -142,7 +135,7 @@ impl Roster {
             .retain(|(pool, _), _| !matches!(pool, Pool::BrokerSet(set) if is_retired(set)));
     }
 
-    /// The names of the known broker sets that have no master (broker id 0) among `brokers`.
+    /// The names of the known broker sets that have no master among `brokers`.
     pub(super) fn sets_without_master(&self, brokers: &[BrokerAddress]) -> BTreeSet<String> {
         let mut sets = &self.absent_sets - &self.dismissed_sets;
         for (pool, _) in self.registered.iter().chain(self.missing.keys()) {

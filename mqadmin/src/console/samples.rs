@@ -150,7 +150,6 @@ impl Sample {
     }
 }
 
-/// The newest samples.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     /// The time of each sample, in ms since 1970.

@@ -44,7 +44,6 @@ pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
     Selection::new(&fields.period("since", "before")?, &content)
 }
 
-/// A URL for `path` with this page's `FILTER_PARAMS` and the parameters in `more`.
 pub(super) fn url_with_filters(path: &str, fields: &Fields, more: &[(&str, &str)]) -> String {
     let kept = FILTER_PARAMS.map(|name| (name, fields.verbatim(name)));
     page_url(path, &[&kept, more].concat())
@@ -187,7 +186,6 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
     }
 }
 
-/// The live tail: a page of the newest matches that reloads itself.
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.required("topic")?;
     let (found, notices) = match scan_step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {

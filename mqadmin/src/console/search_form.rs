@@ -5,7 +5,6 @@ use maud::{Markup, html};
 
 use super::page::Fields;
 
-/// A text field of the form.
 #[derive(Clone, Copy)]
 pub(super) struct Input<'i> {
     name: &'i str,
@@ -55,7 +54,6 @@ pub(super) fn search_form(
     }
 }
 
-/// A form that searches a list by name.
 pub(super) fn name_search(
     path: &str,
     query: &Fields,

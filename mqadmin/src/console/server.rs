@@ -37,7 +37,6 @@ pub(super) enum Accounts {
     PerVisitor(Box<Logins>),
 }
 
-/// Answers requests; does not return.
 pub(super) async fn serve(
     listener: TcpListener,
     mut acceptor: HttpAcceptor,
@@ -73,7 +72,6 @@ pub(super) async fn serve(
     }
 }
 
-/// Checks the request, and returns the console state of the account that serves it.
 async fn authorize(
     guard: &Guard,
     accounts: &Accounts,

@@ -1,8 +1,5 @@
 //! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. An edit changes
 //! only the settings that were filled in; each broker keeps its other settings.
-//!
-//! `Change` says which of these four actions is meant. An `Action` declares a form's fields, and `Fields` holds the
-//! values that the browser has submitted.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -57,7 +54,6 @@ impl AllowedValues {
     }
 }
 
-/// The settings of the topic or group at one master.
 struct MasterSettings {
     address: BrokerAddress,
     values: Settings,
@@ -78,7 +74,6 @@ fn setting_fields(action: &Action) -> impl Iterator<Item = &Field> {
     action.fields.iter().filter(|field| !field.is_required)
 }
 
-/// Buttons for the page of a topic or group.
 pub(super) fn buttons(noun: &str, name: &str) -> Markup {
     html! {
         (button("Edit", &page_url(&format!("/edit-{noun}"), &[(noun, name)])))
@@ -87,7 +82,6 @@ pub(super) fn buttons(noun: &str, name: &str) -> Markup {
 }
 
 impl Change {
-    /// `topic` or `group`.
     fn noun(self) -> &'static str {
         match self {
             Self::EditTopic | Self::DeleteTopic => "topic",
@@ -95,7 +89,6 @@ impl Change {
         }
     }
 
-    /// The navigation tab under which the action's pages appear.
     pub(super) fn tab(self) -> &'static str {
         match self.noun() {
             "topic" => "/topics",
@@ -132,7 +125,6 @@ impl Change {
                 "{noun} {name} belongs to the brokers; the console changes only your own {noun}s"
             )));
         }
-        // Broker id 0 is the master.
         addresses.retain(|address| address.id == 0);
         let answers = cx.map_concurrently(&addresses, async |address| {
             Ok::<_, Failure>(if noun == "topic" {
@@ -208,7 +200,6 @@ impl Change {
         })
     }
 
-    /// Validates the form, and describes for the confirmation page what would be changed or deleted.
     pub(super) async fn preview_effect(
         self,
         action: &Action,
@@ -294,7 +285,6 @@ fn leaves_unread_queues(master: &MasterSettings, fields: &Fields) -> bool {
     new("readQueueNums") < new("writeQueueNums").max(old("readQueueNums"))
 }
 
-/// The number of messages that these masters hold in a topic.
 async fn count_messages(
     site: &Site,
     topic: &str,

@@ -19,14 +19,11 @@ use crate::output::text;
 /// A plot needs two samples, so the second one comes early.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The state that all pages share.
 pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) samples: RefCell<Samples>,
-    /// The servers seen so far, including those that are no longer registered.
     pub(super) roster: RefCell<Roster>,
     pub(super) diagnoses: DiagnosisCache,
-    /// One-time form tokens, against cross-site request forgery and double submission.
     pub(super) tokens: Tokens,
     /// Locked while an action runs, so that actions run one after another.
     pub(super) action_lock: Mutex<()>,
@@ -60,8 +57,8 @@ impl Site {
         }
     }
 
-    /// A notice for each broker set (a master and its slaves) without a master. Pages send no request to such a set, so
-    /// no error would show that their data is incomplete.
+    /// A notice for each broker set without a master. Pages send no request to such a set, so no error would show that
+    /// their data is incomplete.
     pub(super) async fn missing_master_notices(&self) -> Vec<String> {
         let Ok(brokers) = update_roster(&self.cx, &self.roster).await else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! The web console's page of a topic's timed messages: those scheduled for delivery at a later time.
+//! The web console's page of a topic's timed messages.
 
 use maud::html;
 
@@ -12,8 +12,6 @@ use crate::queries::timers::fetch_timed_messages;
 
 const MAX_LISTED: usize = 50;
 
-/// Renders a search form and the messages that match the URL's `topic` and `key` parameters, each with a button to
-/// recall (cancel) it. The page appears under the navigation tab `/topics`.
 pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
     let topic = query.get("topic");
     let key = query.get("key");
@@ -21,7 +19,6 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
         input("topic", "Topic", ""),
         input("key", "Key or message id", ""),
     ];
-    // The form has no hidden parameters, and no extra markup beside its button.
     let form = search_form("/timers", query, &[], &inputs, html! {});
     if topic.is_empty() {
         let body =
@@ -35,7 +32,6 @@ pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
             Ok(found) => found,
             Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
         };
-    // Each of `nowrap`, `text` and `number` adds a column in that style.
     let table = Table::of(&messages[..messages.len().min(MAX_LISTED)])
         .nowrap("Due", |message| {
             let link = page_url("/message", &[("topic", topic), ("id", &message.offset_id)]);

@@ -10,8 +10,7 @@ use crate::queries::body_text::to_hex;
 /// Maximum number of outstanding tokens. Beyond this, issuing a token expires the oldest one.
 const MAX_TOKENS: usize = 256;
 
-/// Random tokens of the open confirmation pages. A form without a valid token is refused, and a token is valid once: other sites
-/// cannot forge a form, and no action runs twice.
+/// The random tokens of the open confirmation pages.
 #[derive(Default)]
 pub(super) struct Tokens(RefCell<VecDeque<String>>);
 

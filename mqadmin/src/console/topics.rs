@@ -19,8 +19,7 @@ use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal};
 use crate::queries::topics::{is_broker_topic, is_user_topic};
 use crate::queries::{disk, ranking};
 
-/// The list of topics. `fields` are the URL's query parameters: `q` (name search), `all` (include system topics) and
-/// `sort`.
+/// The query parameters are `q` (name search), `all` (include system topics) and `sort`.
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
@@ -87,7 +86,7 @@ fn summary_tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Mark
     }
 }
 
-/// The page of one topic. Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
+/// Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.required("name")?;
@@ -113,7 +112,6 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let (newest, message_notices) = newest(site, topic, stats.offset_table.len()).await;
     notices.extend(message_notices);
     let brokers = cx.list_brokers(None).await?;
-    // Build the tables of queues and groups.
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, queues_pager) =
         paginate_section(Some("queues"), &queues, fields, "/topic", &kept_params);

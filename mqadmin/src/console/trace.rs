@@ -52,8 +52,8 @@ fn steps_of(trace: &MessageTrace) -> Vec<Step> {
     sends.chain(consumptions).collect()
 }
 
-/// Renders `/trace`. The query parameters `topic` and `id` identify the message. The optional `traces` names the topic
-/// that holds the trace records. The page links and the form carry these parameters along.
+/// The query parameters `topic` and `id` identify the message. The optional `traces` names the topic that holds the
+/// trace records.
 pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
     let (topic, id) = (query.required("topic")?, query.required("id")?);
     let trace_topic = query.required("traces").unwrap_or(TRACE_TOPIC);
@@ -80,6 +80,5 @@ pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
         } @else { (table) }
         (page_links)
     };
-    // `/topics` is the navigation tab that this page belongs to.
     Ok(Page::new("/topics", "Trace of a message", body))
 }

@@ -100,7 +100,6 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let mut rows = merge_answers(answers);
     rows.retain(|row| matches_search(&row.user.name, fields));
     let user_count = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
-    // Page links keep the search parameter `q`.
     let (shown, pages) = paginate(&rows, fields, "/users", &["q"]);
     let table = Table::of(shown)
         .text("User", |row| &row.user.name)

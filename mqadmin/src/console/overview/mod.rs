@@ -1,10 +1,4 @@
-//! The web console's home page. `snapshot` reads the cluster's state for each request. The other modules render it:
-//! `verdict` the health banner, `totals` the cluster-wide numbers, `servers` the tables of servers, and `sets` those of
-//! broker sets (a master and its slaves).
-//!
-//! `Site` is the console's shared state. It caches the plots' samples and the diagnosis (the result of the health
-//! checks), and keeps the *roster*, the list of servers seen so far. A server in the roster that is no longer
-//! registered is *missing*.
+//! The web console's home page. `snapshot` reads the cluster's state for each request, and the other modules render it.
 
 mod servers;
 mod sets;
@@ -24,7 +18,6 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::cluster::Layout;
 
-/// Path of the form that removes the missing servers from the roster.
 pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
@@ -35,12 +28,10 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     }
     diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
-    // Each line of a plot is (label, CSS class, values).
     let rates = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
-    // The button is not offered in a cluster of all-in-one `minimq node` processes (`Layout::Nodes`).
     let shows_forget_button =
         site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {
@@ -76,7 +67,6 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     Ok(Page::new("/", "Overview", body))
 }
 
-/// Handles the "Forget missing servers" form, after checking its single-use CSRF token.
 pub(super) fn forget_missing(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     site.tokens.redeem(fields.get("token"))?;
     site.roster.borrow_mut().dismiss_missing();

@@ -22,14 +22,11 @@ struct Server<'s> {
     details: Markup,
 }
 
-/// A filter server that was registered earlier, but no longer is.
 pub(super) struct MissingServer {
     pub(super) addr: String,
     since_ms: i64,
 }
 
-/// The filter servers that are no longer registered, according to `roster`, the console's record of the servers that it
-/// has seen. Empty with `Layout::Nodes`.
 pub(super) fn missing_filter_servers(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
     let servers = roster
         .missing()

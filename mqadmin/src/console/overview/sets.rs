@@ -1,6 +1,4 @@
-//! The tables of broker sets (a master and its slaves) on the web console's home page, one table for each cluster that
-//! has a catalog. The catalog is the versioned, cluster-wide metadata on the name servers, which each set copies and
-//! applies.
+//! The home page's tables of broker sets, one for each cluster that has a catalog.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::catalog::entries::SetState;
@@ -15,7 +13,7 @@ pub(super) struct ClusterSets {
     sets: Vec<SetStatus>,
 }
 
-/// Fetches the status of each cluster's broker sets. Omits clusters that cannot be queried.
+/// Omits clusters that cannot be queried.
 pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
     let (_, clusters) = cx
         .admin
@@ -31,9 +29,8 @@ pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
     fetches.await.into_iter().flatten().collect()
 }
 
-/// One row for each set. "State" is its lifecycle state in the catalog, if it is listed there. "Catalog" and "Revision"
-/// are the set's own report of whether it follows the catalog, and at which version. `text`, `nowrap` and `number` each
-/// add a column in that style.
+/// "State" is its lifecycle state in the catalog, if it is listed there. "Catalog" and "Revision" are the set's own
+/// report of whether it follows the catalog, and at which version.
 fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
     Table::of(sets)
         .text("Set", |set| &set.name)

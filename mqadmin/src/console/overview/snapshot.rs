@@ -19,20 +19,16 @@ use crate::queries::cluster::ClusterState;
 use crate::queries::dead_letters;
 use crate::queries::lag::GroupLag;
 
-/// Maximum number of groups in the lag table.
 const MAX_LAGGING_GROUPS: usize = 5;
 
-/// What the page has read from the cluster.
 pub(super) struct Overview {
     pub(super) stats: StatsSnapshot,
     pub(super) topics: Vec<String>,
-    /// The broker sets (each a master and its slaves) of each cluster.
     pub(super) sets: Vec<ClusterSets>,
     pub(super) state: ClusterState,
     pub(super) missing_servers: Vec<MissingServer>,
     /// (Group, number of dead letters) for each group that has any.
     pub(super) dead_letters: Vec<(String, i64)>,
-    /// Why some dead letters were not counted.
     pub(super) dead_letter_errors: Vec<String>,
 }
 
@@ -48,8 +44,6 @@ impl Overview {
         );
         let stats = snapshot?;
         let (mut state, roster) = (state?, site.roster.borrow());
-        // The roster remembers the servers that the console has seen. Add its brokers that the name servers no longer
-        // list.
         roster.merge_into(&mut state);
         Ok(Self {
             stats,

@@ -32,8 +32,6 @@ fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     )
 }
 
-/// Renders all tiles. The second argument of `total` says whether every broker's data is included; if not, the sum is
-/// shown as a lower bound.
 pub(super) fn render(overview: &Overview) -> Markup {
     let snapshot = &overview.stats;
     let topics = overview

@@ -30,7 +30,6 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
         };
         problems.push((finding.severity, text));
     }
-    // Warn of high disk usage, but only for nodes that report no problem themselves.
     for node in overview
         .state
         .nodes()
@@ -55,8 +54,7 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-/// A warning for a lagging group that either has no members or is late. A group is late if its oldest message has
-/// waited for `LATE_AFTER` and it is not catching up.
+/// A warning for a lagging group that either has no members or is late.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.is_paused {
