@@ -1,5 +1,4 @@
 //! Replays a consumer group's dead letters to the group, or discards them, in batches at each broker.
-//! A dead letter that has been replayed or discarded is called "handled".
 
 use std::ops::Range;
 
@@ -28,14 +27,12 @@ pub(crate) struct DeadLetterOutcome {
     pub(crate) failures: Vec<String>,
 }
 
-/// Replays or discards the selected dead letters at each broker.
 pub(crate) async fn handle(
     cx: &Context,
     group: &str,
     selection: &Selection,
     action: DeadLetterAction,
 ) -> Result<DeadLetterOutcome, Failure> {
-    // A broker that is down may hold dead letters too. This makes the command's exit status report such a broker.
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
     // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
@@ -46,7 +43,6 @@ pub(crate) async fn handle(
         failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
     }
     drop(progress);
-    // If nothing was handled, an error fails the whole command. Otherwise errors are listed in the result.
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
@@ -93,7 +89,7 @@ async fn handle_queue(
         };
         Ok::<(), Failure>(())
     };
-    // Discarding everything needs no reads, so corrupt messages are discarded too.
+    // Discarding everything needs no reads, so damaged messages are discarded too.
     if action == DeadLetterAction::Discard && selection.is_all() {
         for offsets in dlq.unhandled.chunks(BATCH_SIZE) {
             send(offsets).await?;
@@ -101,7 +97,6 @@ async fn handle_queue(
         progress.inc(dlq.count() as u64);
         return Ok(());
     }
-    // Collect consecutive offsets into ranges, and send them after every `BATCH_SIZE` letters.
     let (mut batch, mut letter_count) = (Vec::<Range<i64>>::new(), 0);
     dlq.scan(cx, selection, progress, async |message| {
         let offset = message.queue_offset();
@@ -113,7 +108,6 @@ async fn handle_queue(
         if letter_count % BATCH_SIZE == 0 {
             send(&std::mem::take(&mut batch)).await?;
         }
-        // Continue the scan.
         Ok(true)
     })
     .await?;

@@ -1,7 +1,5 @@
-//! Creates, changes and deletes consumer groups at a *target*: the broker or cluster that the command names. If the
-//! cluster has a catalog (settings that the name servers keep for all brokers), an update goes to one master,
-//! the *proposer*, which writes it to the catalog. Otherwise it goes to the master of each broker set (a master and its
-//! slaves) in the target.
+//! Creates, changes and deletes consumer groups. With a catalog, an update goes to the proposer. Otherwise it goes to
+//! the master of each set in the target.
 
 use std::sync::Arc;
 
@@ -123,8 +121,6 @@ impl GroupUpdate<'_> {
         full
     }
 
-    /// Reads the group's current settings at the masters (its "copies"), applies the update to them, and sends the
-    /// result.
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
         let Self { name, patch, .. } = *self;
         let catalog = target.catalog(cx).await?;
@@ -150,7 +146,7 @@ impl GroupUpdate<'_> {
                     base.cloned()
                         .unwrap_or_else(|| SubscriptionGroupConfig::new(name).into()),
                 );
-                // A request carries attribute changes (`+key`, `-key`), not the group's complete attributes.
+                // A request carries attribute changes, not the group's complete attributes.
                 group.extras.attributes = copies
                     .attribute_changes(addr, self.attributes.as_ref(), |group| {
                         group.extras.attributes.as_ref()
@@ -211,7 +207,6 @@ pub(crate) async fn delete_group(
         })
         .await?;
     let mut topics = Vec::new();
-    // If a group is deleted in a whole cluster, its topics are deleted too.
     if let Some(cluster) = &target.cluster {
         for topic in [name::retry_topic(group), name::dlq_topic(group)] {
             match delete_in_cluster(cx, &topic, cluster, &brokers, catalog.as_ref()).await {

@@ -45,7 +45,7 @@ impl<'r> Reset<'r> {
         }
     }
 
-    /// Performs the reset. An empty `target` means all brokers of the topic.
+    /// An empty `target` means all brokers of the topic.
     pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetOutcome, Failure> {
         let Self {
             group,
@@ -54,9 +54,8 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // If a broker set (a master and its slaves) cannot be reached, mqadmin suggests a command to run later, in
-        // which `SET` stands for that set. Naming the set avoids resetting the others again. Replacing "latest" with
-        // the current time avoids skipping messages that arrive in between.
+        // In the suggested retry, `SET` stands for an unreached set. Naming the set avoids resetting the others again.
+        // Replacing "latest" with the current time avoids skipping messages that arrive in between.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {
@@ -68,7 +67,6 @@ impl<'r> Reset<'r> {
         } else {
             format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")
         });
-        // One address for each broker set that has the topic.
         let addrs = target.brokers_with_topic(cx, topic).await?;
         let (online_results, mut failures) = cx
             .fan_out(&addrs, |addr| async move {

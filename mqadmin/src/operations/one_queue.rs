@@ -21,7 +21,6 @@ pub(crate) struct OffsetChange {
     pub(crate) makes_dead_letter: bool,
 }
 
-/// Where a group is in one queue.
 pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
@@ -31,14 +30,12 @@ pub(crate) struct Position<'p> {
     /// The queue's minimum and maximum offsets.
     pub(crate) bounds: RangeInclusive<i64>,
     pub(crate) has_members: bool,
-    /// Whether the group uses POP (receives and acknowledges messages one by one) instead of pulling. An offset change
-    /// then takes effect at once.
+    /// Whether the group is in receive mode. An offset change then takes effect at once.
     pub(crate) uses_pop: bool,
 }
 
 impl<'p> Position<'p> {
-    /// Reads the position. What a connected member reports takes precedence, because the broker learns its progress
-    /// seconds later.
+    /// What a connected member reports takes precedence, because the broker learns its progress seconds later.
     pub(crate) async fn read(
         cx: &Context,
         group: &'p str,
@@ -67,7 +64,7 @@ impl<'p> Position<'p> {
         let stats = cx.admin.consume_stats_at(&addr, group, Some(topic)).await?;
         let stored = stats.offset_table.get(&queue).ok_or_else(unknown)?;
         let min = cx.admin.min_offset(&queue).await?;
-        // For a POP group, the broker knows the position: the oldest unacknowledged message.
+        // In receive mode, the broker knows the position: the oldest unacknowledged message.
         let received = cx.admin.received_queues_at(&addr, group).await?;
         if let Some(progress) = received.iter().find(|progress| progress.queue == queue) {
             let (current, bounds) = (
@@ -128,7 +125,6 @@ impl<'p> Position<'p> {
         ))
     }
 
-    /// The offset of the group's next message.
     pub(crate) fn offset(&self) -> i64 {
         *self.current.end()
     }

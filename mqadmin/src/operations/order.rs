@@ -10,8 +10,7 @@ use minimq_protocol::perm;
 use super::risks::Risk;
 use crate::connection::context::Context;
 
-/// The number of writable queues, keyed by the name of a broker set (a master and its slaves) or by the address of its
-/// master.
+/// The number of writable queues, keyed by the name of a broker set or by the address of its master.
 pub(crate) type WritableQueues<'a> = BTreeMap<&'a str, i32>;
 
 pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
@@ -22,7 +21,7 @@ pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
     }
 }
 
-/// Whether the topic is of type FIFO, or has an order configuration (a fixed list of queues) at the name servers.
+/// Whether the topic is of type FIFO, or has an order configuration.
 pub(super) async fn is_declared_ordered(
     cx: &Context,
     name: &str,

@@ -1,6 +1,4 @@
-//! Edits and validates a topic's order configuration: a list of broker sets (each a master and its slaves) and queue
-//! counts, such as `broker-a:4;broker-b:4`, stored at the name servers. Producers map message keys to this fixed list,
-//! so it must be updated when the topic's queues change.
+//! Edits and validates a topic's order configuration, which must be updated when the topic's queues change.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +19,7 @@ pub(crate) enum OtherSets {
     Remove,
 }
 
-/// Parses a configuration into set names and queue counts. Name servers store only entries of this form.
+/// Name servers store only entries of this form.
 pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&str, i32)> {
     order_config.split(';').filter_map(|part| {
         let (set, queues) = part.split_once(':')?;
@@ -47,8 +45,8 @@ pub(crate) fn with_queues(
 /// Checks that a configuration names only queues that exist. Producers follow it regardless, so sends to other queues
 /// would fail.
 ///
-/// A mismatch is an error if the catalog (the cluster-wide settings) lists the topic's queues. With only the route to
-/// go by, it is a warning, because a set may just be down.
+/// A mismatch is an error if the catalog lists the topic's queues. With only the route to go by, it is a warning,
+/// because a set may just be down.
 pub(crate) async fn check_queues(
     cx: &Context,
     topic: &str,

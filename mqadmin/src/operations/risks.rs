@@ -1,8 +1,4 @@
-//! Risky changes of topics and groups: brokers accept them, although they lose messages, break their order or do not
-//! work as written. [`Risk::reaction`] says what each kind of command does about a risk.
-//!
-//! A "set" is a broker set (a master and its slaves). The catalog is the optional cluster-wide store of settings on the
-//! name servers; `topic resize` needs it to change queues without breaking the order.
+//! The risks of changes to topics and groups. [`Risk::reaction`] says what each kind of command does about a risk.
 
 use minimq_protocol::body::{FullGroup, RetryPolicy};
 
@@ -12,15 +8,13 @@ use crate::output::text;
 /// The kind of command that makes a change.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// A one-word command such as `updateTopic`, which behaves as in RocketMQ.
+    /// A flat command such as `updateTopic`, which behaves as in RocketMQ.
     #[default]
     RocketMqStyle,
     /// A noun-verb command such as `topic alter`.
     NounVerb,
-    /// The web console.
     Console,
     Import,
-    /// `mqadmin apply`, which makes the cluster match a YAML file (the cluster file).
     Apply,
 }
 
@@ -157,7 +151,7 @@ pub(crate) fn has_ignored_exponential_settings(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
-/// Warns about each risk of a group change. Used by all commands except `apply`.
+/// Used by all commands except `apply`.
 pub(crate) fn warn_of_group_risks(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));

@@ -1,5 +1,4 @@
-//! Sends one text message for an `mqadmin` command or the web console. Optionally also publishes a trace record, which
-//! describes the send, to RocketMQ's message trace topic.
+//! Sends one text message for a command or the web console, optionally with a trace record.
 
 use std::time::Instant;
 
@@ -11,7 +10,6 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::traces::TRACE_TOPIC;
 
-/// The producer group in which `mqadmin` sends.
 pub(crate) const PRODUCER_GROUP: &str = "MQADMIN_PRODUCER";
 
 pub(crate) struct TextMessage<'m> {

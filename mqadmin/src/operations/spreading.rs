@@ -1,6 +1,5 @@
-//! Reads the existing settings of a topic or consumer group before an update. Each broker set (a master and its slaves)
-//! has its own *copy* of them, and the *targets* are the masters to be updated. If a target has no copy yet, another
-//! set's copy serves as the *template* for it.
+//! Reads the existing settings of a topic or consumer group before an update. The *targets* are the masters to be
+//! updated. If a target has no copy yet, another set's copy serves as the *template* for it.
 
 use std::collections::BTreeMap;
 

@@ -24,10 +24,10 @@ use crate::queries::placements::TopicBySet;
 use crate::queries::remains::summary;
 use crate::queries::topics::reserve_hours;
 
-/// A topic's configuration at each broker set (a master and its slaves) before and after a change.
+/// A topic's configuration at each broker set before and after a change.
 ///
-/// In a cluster with a catalog (the cluster-wide store of settings), the maps are keyed by set name, because a set may
-/// be down. Otherwise they are keyed by the master's address.
+/// In a cluster with a catalog, the maps are keyed by set name, because a set may be down. Otherwise they are keyed by
+/// the master's address.
 pub(crate) struct TopicPlan<'p> {
     pub(crate) name: &'p str,
     pub(crate) catalog: Option<&'p CatalogView>,
@@ -76,10 +76,8 @@ impl TopicPlan<'_> {
         }
     }
 
-    /// The risks of the change: to the readability of queues, to retention, and to message order.
     pub(crate) async fn risks(&self, cx: &Context) -> Vec<Risk> {
         let mut risks = Vec::new();
-        // The number of queues that are written but not read.
         let unread_queue_count = |topic: &TopicConfig| {
             writable_queues(topic)
                 .saturating_sub(topic.read_queue_nums)
@@ -174,8 +172,8 @@ impl TopicPlan<'_> {
         (!is_longer).then(|| Risk::UnknownRetention { set: set.clone() })
     }
 
-    /// A risk for each set that becomes unwritable while the topic's order configuration (its fixed list of queues)
-    /// still names it. RocketMQ producers keep sending to such a set.
+    /// A risk for each set that becomes unwritable while the topic's order configuration still names it. RocketMQ
+    /// producers keep sending to such a set.
     async fn closed_ordered_set_risks(&self, cx: &Context) -> Vec<Risk> {
         let was_open = |set: &str| {
             self.before

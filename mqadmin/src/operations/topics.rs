@@ -1,17 +1,13 @@
-//! Creates, changes and deletes topics. Each broker set (a master and its slaves) has its own *copy* of a topic's
-//! configuration. In a cluster with a catalog (the cluster-wide store of settings), one master makes the change for all
-//! sets; otherwise each master is asked.
+//! Creates, changes and deletes topics. With a catalog, the proposer makes the change for all sets; otherwise each
+//! master is asked.
 //!
-//! A *patch* changes only the given settings, while a full update resets the others to their defaults. With or without
-//! a catalog, `TopicUpdate::run` takes these steps:
+//! With or without a catalog, `TopicUpdate::run` takes these steps:
 //!
-//! 1. Read the current copies, and plan the new configuration for each set of the *target*, the broker or cluster that
-//!    the user has selected.
-//! 2. Check the plan's *risks*, such as hiding unread messages or reordering a key's messages. Depending on the risk
-//!    and the caller, `handle_risks` warns, refuses, or resizes the topic in a way that keeps the order.
+//! 1. Read the current copies, and plan the new configuration for each set of the target.
+//! 2. Check the plan's risks. Depending on the risk and the caller, `handle_risks` warns, refuses, or resizes the topic
+//!    in a way that keeps the order.
 //! 3. Send the change.
-//! 4. Update the topic's *order configuration*: the fixed list of queues, stored at the name servers, to which
-//!    producers map keys.
+//! 4. Update the topic's order configuration.
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
@@ -157,9 +153,6 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// The configuration to send to the broker at `addr`. `copies` are the topic's current configurations at the
-    /// masters.
-    ///
     /// A patch starts from that broker's copy, or else from any other. A full update starts from the defaults, except
     /// that a priority topic that exists only at other sets starts from their copy: each queue is one priority, so all
     /// sets need the same number.
@@ -225,7 +218,7 @@ impl TopicUpdate<'_> {
         }
     }
 
-    /// The update with a catalog. `before` is the topic's current state at all sets.
+    /// `before` is the topic's current state at all sets.
     async fn run_in_catalog(
         &self,
         cx: &Context,
@@ -407,7 +400,6 @@ impl TopicUpdate<'_> {
         Ok(Some(step))
     }
 
-    /// The update without a catalog, which is sent to each master of the target.
     async fn run_at_each_master(
         &self,
         cx: &Context,
@@ -586,7 +578,6 @@ fn refuse_unlimited_retention<'t>(
     Ok(())
 }
 
-/// Where a topic was deleted, and where not.
 pub(crate) struct TopicDeleted {
     pub(crate) topic: String,
     pub(crate) brokers: Vec<String>,

@@ -1,5 +1,4 @@
-//! Waits until each broker set (a master and its slaves) has applied a change of the catalog, and reports the sets that
-//! have not. The catalog is the cluster-wide store of settings, which the name servers keep and the brokers follow.
+//! Waits until each set has applied a change of the catalog, and reports the sets that have not.
 
 use std::time::Duration;
 
@@ -26,7 +25,6 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum ChangedEntries<'n> {
     Topic(&'n str),
     Group(&'n str),
-    /// A broker configuration key.
     BrokerKey(&'n str),
     Kinds(&'n [Kind]),
 }
@@ -61,8 +59,8 @@ enum NotApplied {
     Unknown(Error),
 }
 
-/// Waits for all sets to reach the catalog revision of the proposer, the master through which the change was made. A
-/// set that is down causes only a warning, because it catches up before it serves.
+/// Waits for all sets to reach the catalog revision of the proposer. A set that is down causes only a warning, because
+/// it catches up before it serves.
 pub(crate) async fn wait_until_applied(
     cx: &Context,
     catalog: &CatalogView,

@@ -1,6 +1,5 @@
-//! `cluster init`: creates a cluster's catalog, the cluster-wide store of settings at the name servers. The first
-//! catalog is merged from the settings of all broker sets (each a master and its slaves). Each set then joins, or
-//! is *admitted*: from then on it applies the catalog's changes and keeps a copy of the catalog.
+//! `cluster init`: creates a cluster's catalog. The first catalog is merged from the settings of all sets, and each set
+//! is then admitted.
 //!
 //! The same operation rebuilds a lost catalog from those copies, or finishes an interrupted run. A catalog's version
 //! consists of a random id, which changes with each rebuild, and an increasing revision.
@@ -27,7 +26,6 @@ pub(crate) struct Init<'i> {
     pub(crate) cluster: &'i str,
     /// The sets whose values win a conflict, in order of preference.
     pub(crate) prefer: &'i [String],
-    /// The sets to leave out.
     pub(crate) without: &'i [String],
 }
 
@@ -53,8 +51,7 @@ pub(crate) struct Initialized {
 
 /// The state of the cluster before the run.
 struct InitSnapshot {
-    /// The sets whose masters have answered. Each has its settings in force (`settings.own`) and its copy of an earlier
-    /// catalog, if any (`settings.copy`).
+    /// The sets whose masters have answered.
     sets: Vec<Candidate>,
     /// The sets that the name servers know.
     registered: Vec<String>,
@@ -62,8 +59,8 @@ struct InitSnapshot {
 }
 
 impl Init<'_> {
-    /// Builds the catalog, publishes it at the name servers, and admits each set: makes it follow the catalog. If an
-    /// intact catalog exists, only admits the remaining sets.
+    /// Builds the catalog, publishes it at the name servers, and admits each set. If an intact catalog exists, only
+    /// admits the remaining sets.
     pub(crate) async fn run(&self, cx: &Context) -> Result<Initialized, Failure> {
         let snapshot = self.take_snapshot(cx).await?;
         self.check_names(&snapshot)?;
@@ -72,7 +69,6 @@ impl Init<'_> {
                 .admit_remaining_sets(cx, &snapshot.sets, catalog.version.clone())
                 .await);
         }
-        // Build the entries: from a set's copy of a lost catalog if there is one, else from the sets' local settings.
         let (origin, mut merge) = match snapshot.newest_copy() {
             Some(newest) => snapshot.rebuild(newest, self.prefer)?,
             None => (
@@ -111,7 +107,6 @@ impl Init<'_> {
         for (set, outcome) in snapshot.sets.iter().zip(admitted.await) {
             result.record_join(set.name(), outcome);
         }
-        // Report the entries that a joined set could not fully apply.
         for set in set_statuses(cx, self.cluster)
             .await?
             .iter()
@@ -161,7 +156,6 @@ impl Init<'_> {
         })
     }
 
-    /// Fails if `--prefer` or `--without` names an unknown set.
     fn check_names(&self, snapshot: &InitSnapshot) -> Result<(), Failure> {
         let read_sets = Vec::from_iter(snapshot.sets.iter().map(Candidate::name));
         if let Some(name) = self
@@ -189,8 +183,8 @@ impl Init<'_> {
         }
     }
 
-    /// Fails if a set could not be read, because it may have the newest settings. Sets that are retired (removed from
-    /// the cluster) or named in `--without` are exempt.
+    /// Fails if a set could not be read, because it may have the newest settings. Sets that are retired or named in
+    /// `--without` are exempt.
     fn refuse_absent_sets(&self, snapshot: &InitSnapshot, values: &Values) -> Result<(), Failure> {
         let mut absent = BTreeSet::from_iter(snapshot.known_sets());
         for (key, value) in values {
@@ -460,7 +454,6 @@ fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
             Some(None) => {}
             Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),
             None => {
-                // A "placed" topic is any but a system, retry or dead-letter topic.
                 let outcome = if local.is_placed_topic() {
                     "the set keeps its messages"
                 } else {

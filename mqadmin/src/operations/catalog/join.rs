@@ -1,12 +1,7 @@
-//! Makes a broker set (a master and its slaves) a *member* of the catalog, the cluster-wide store of settings. A member
-//! applies the catalog's changes; a broker's "standing" is its state of membership. `cluster join` has three steps:
+//! `cluster join`: merges a set's local settings into the catalog, and then admits the set at that version.
 //!
-//! 1. `Candidate::read` fetches the set's local settings from its master.
-//! 2. `join` merges them into the catalog.
-//! 3. `join` then calls `admit`, which asks the master to follow the catalog from that version on.
-//!
-//! `cluster init` builds a new catalog from all sets at once, in place of step 2. It then calls
-//! `admit_with_late_changes` for a cluster's first catalog, or `admit` for a rebuilt one.
+//! `cluster init` builds a new catalog from all sets at once instead. It then calls `admit_with_late_changes` for a
+//! cluster's first catalog, or `admit` for a rebuilt one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -75,7 +70,6 @@ impl Candidate {
                         "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
-                // A slave that does not answer causes only a warning.
                 Err(error) if error.code().is_none() && *id != 0 => cx.reach.warn(
                     unchecked_broker_warning(&format!("{broker_name} ({id}) at {addr}")),
                 ),
@@ -193,8 +187,8 @@ impl Candidate {
             }
         } else {
             merge.add(self.source(), prefer)?;
-            // The catalog has a tombstone (`Kind::Mark`) for a deleted topic. If the set never saw that tombstone and
-            // still has the topic, the join brings the old messages back. List those topics for the operator.
+            // If the set never saw a topic's tombstone (`Kind::Mark`) and still has the topic, the join brings the old
+            // messages back. List those topics for the operator.
             for tombstone in content.of_kind(Kind::Mark) {
                 let topic = Kind::Topic.key(tombstone.name());
                 if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(tombstone)

@@ -1,13 +1,12 @@
-//! Merges the local settings of broker sets (each a master and its slaves) into the entries of the catalog, the
-//! cluster-wide store of settings, and lists where they differ. The user resolves conflicts with `--prefer`.
+//! Merges the local settings of broker sets into the entries of the catalog, and lists where they differ. The user
+//! resolves conflicts with `--prefer`.
 //!
 //! `Merge::of_sets` builds a first catalog, and `Merge::add` merges one more set into existing entries. Neither fails
 //! on a conflict. They record it as a `Difference` without an outcome, so that `refuse_conflicts` can report all
 //! conflicts together.
 //!
-//! Each key has a `Kind`, such as a topic, a group, an `Attachment` (a message filter applied to a group) or a
-//! `BrokerKey` (a broker setting for the whole cluster). A topic's entry has a *placement* for each set that hosts it
-//! (`sets`): its queue counts and permission there. The entry also lists the sets whose placement was removed (`left`).
+//! A topic's entry has a placement for each set that hosts it (`sets`), and lists the sets whose placement was removed
+//! (`left`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -56,7 +55,6 @@ impl fmt::Display for Difference {
     }
 }
 
-/// The merged entries, and the differences found on the way.
 #[derive(Default)]
 pub(super) struct Merge {
     pub(super) values: Values,
@@ -129,7 +127,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Handles a setting that the set has and the catalog lacks. An outcome of `None` is a conflict.
+    /// An outcome of `None` is a conflict.
     fn merge_local_only(&mut self, local: SourceValue<'_>, prefer: &[String]) {
         // A group with default settings gets an entry only when an operator changes it.
         if local.is_default_group() {
@@ -155,7 +153,6 @@ impl Merge {
         self.record_difference(local.key, format!("only at {}", local.source), outcome);
     }
 
-    /// Handles a setting that both the catalog (`shared`) and the set (`local`) have.
     fn merge_existing(
         &mut self,
         shared: SourceValue<'_>,

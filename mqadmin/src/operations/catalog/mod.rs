@@ -1,13 +1,8 @@
-//! Changes to a cluster that has a catalog: the cluster-wide store of settings, which the name servers keep and all
-//! broker sets (each a master and its slaves) follow.
+//! Changes to a cluster that has a catalog.
 //!
-//! Most changes are sent to one master, the *proposer*, which validates them and proposes them to the name servers.
-//!
-//! - `topics` changes topics in that way, and [`change_setting`] changes other settings.
-//! - `applied` waits until all sets have applied a change.
-//! - `init` creates a catalog, and `join` adds a set to it. Both write directly to the name servers.
-//! - `fence` closes and opens the cluster, also at the name servers.
-//! - `merge` combines the sets' local settings into catalog entries for `init` and `join`.
+//! Most changes are sent to the proposer. `init`, `join` and `fence` write directly to the name servers. A set that is
+//! *admitted* becomes a *member* of the catalog: from then on it applies the catalog's changes and keeps a copy of it.
+//! A broker's *standing* is its state of membership.
 
 pub(crate) mod applied;
 pub(crate) mod fence;

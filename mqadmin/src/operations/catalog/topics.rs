@@ -1,6 +1,5 @@
-//! Creates, changes and deletes topics in a cluster with a catalog (the cluster-wide store of settings). A request to
-//! one master, the *proposer*, changes the catalog, and so also covers broker sets (each a master and its slaves) that
-//! are down. A *placement* is a topic's queue counts and permission at one set.
+//! Creates, changes and deletes topics in a cluster with a catalog. A request to the proposer changes the catalog, and
+//! so also covers the sets that are down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +28,6 @@ pub(crate) type PlannedConfigs = BTreeMap<String, TopicConfig>;
 /// A topic's current state across the cluster, read in order to plan a change.
 pub(crate) struct PlacedTopic {
     pub(crate) catalog: CatalogView,
-    /// The topic's configuration at each set that has it.
     pub(crate) configs_by_set: TopicBySet,
     /// Whether the catalog has an entry for the topic. An auto-created topic has none.
     has_entry: bool,
@@ -95,8 +93,8 @@ impl PlacedTopic {
         )
     }
 
-    /// The write queues for the topic's new order configuration, the fixed list of queues to which producers map keys.
-    /// Inactive sets are omitted, because producers follow that list even where a set takes no messages.
+    /// The write queues for the topic's new order configuration. Inactive sets are omitted, because producers follow
+    /// that list even where a set takes no messages.
     pub(crate) fn write_queues<'p>(&self, planned: &'p PlannedConfigs) -> WriteQueues<'p> {
         let active = planned
             .iter()
@@ -164,7 +162,6 @@ impl PlacedTopic {
                 }
             }
         }
-        // If every request has failed, return the first error.
         let Some(addr) = last_accepting_master else {
             return Err(failures.remove(0));
         };

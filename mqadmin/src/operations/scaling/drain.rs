@@ -1,13 +1,9 @@
-//! `broker drain` and `broker resume`: moves producers away from a broker set (a master and its slaves), or back to it,
-//! by editing the catalog, the cluster-wide store of settings.
+//! `broker drain` and `broker resume`: moves producers away from a set, or back to it.
 //!
-//! A set is active, draining (read-only in the routes) or retired (removed from the cluster). For most topics it is
-//! enough to change that state. Two kinds of topic also need a `TopicMove`, a change of their *placements* (queue
-//! counts and permission at each set):
+//! For most topics it is enough to change the set's state. Two kinds of topic also need a `TopicMove`:
 //!
 //! - A topic that only the drained set can serve gets a placement at another set.
-//! - An ordered topic's keys move to other queues, where new messages could overtake unconsumed ones. So its sends
-//!   are *paused* until the old messages are consumed.
+//! - An ordered topic's keys move to other queues, so its sends are paused until the old messages are consumed.
 //!
 //! `plan` finds these topics, and `execute_moves` then takes these steps:
 //!
@@ -16,9 +12,8 @@
 //! 3. For a drain, *seal* the set, so that it refuses sends.
 //! 4. Unpause each topic once its groups have no lag.
 //!
-//! A move's progress is stored in the topic's catalog entry as a *resize* record, with the old placements (`from`) and
-//! the new ones (`to`). After an interruption, the same command continues from there, and the opposite command undoes
-//! it.
+//! After an interruption, the same command continues from the progress in the topics' entries, and the opposite command
+//! undoes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +51,7 @@ impl Direction {
     }
 }
 
-/// Drains or resumes a set. Returns the topic changes that this required.
+/// Returns the topic changes that this required.
 pub(crate) async fn drain_or_resume(
     session: &Session<'_>,
     set: &str,
@@ -73,7 +68,6 @@ pub(crate) async fn drain_or_resume(
             })
             .await?;
     }
-    // Wait until the set has applied the current catalog.
     session.wait_for_set(set).await?;
     // The set may have been retired with unconsumed messages. Make them readable again.
     if direction == Direction::Resume && session.require_broker_set(set)?.state == SetState::Retired
@@ -117,7 +111,6 @@ pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placeme
     })
 }
 
-/// Fails if the set is unknown, or for a drain if it is retired or no other set is active.
 fn check_transition(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     let state = session.require_broker_set(set)?.state;
     if direction == Direction::Resume {
@@ -163,7 +156,6 @@ async fn plan(
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
     let snapshot = TopicsSnapshot::take(session).await?;
-    // Check the names of the topics that the user has declared as ordered.
     if let Some(topic) = session
         .ordered_topics
         .iter()
@@ -312,8 +304,7 @@ impl Planner<'_> {
                     .order_configs
                     .get(topic)
                     .map_or("", String::as_str);
-                // Producers use the set if the route offers it, or if the topic's order configuration (its fixed list
-                // of queues) names it.
+                // Producers use the set if the route offers it, or if the topic's order configuration names it.
                 is_active && at_set.write > 0
                     || parse_order_config(config).any(|(set, count)| set == self.set && count > 0)
             }

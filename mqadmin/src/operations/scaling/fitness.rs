@@ -1,6 +1,5 @@
-//! Checks whether a broker set (a master and its slaves) can host a topic. The set must keep messages for the topic's
-//! retention time, which may need an *archive* (long-term storage). If a message filter is attached to the topic, the
-//! set also needs a *filter server*, the process that runs such filters. Both are configured per set.
+//! Checks whether a set can host a topic. It must keep messages for the topic's retention time, which may need an
+//! archive. If a filter is attached to the topic, it also needs a filter server. Both are configured per set.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +23,6 @@ pub(super) struct SetCapabilities {
 }
 
 impl SetCapabilities {
-    /// Asks the set's master what it supports. `session` gives access to the catalog, the cluster-wide store of
-    /// settings.
     pub(super) async fn query(
         session: &Session<'_>,
         set: &str,
@@ -38,7 +35,6 @@ impl SetCapabilities {
         } = session.cx.admin.catalog_standing(master_addr).await?;
         let mut unfilterable_topics = BTreeSet::new();
         if lacks_filter_server {
-            // Each attachment in the catalog binds a filter to a topic and a consumer group.
             for (name, entry) in session.all::<AttachmentEntry>()? {
                 unfilterable_topics
                     .extend(entry.into_attachment(&name).map(|attached| attached.topic));

@@ -1,18 +1,16 @@
-//! Resizes topics without breaking their message order, and drains and retires broker sets (each a master and its
-//! slaves). `docs/operate/scale.md` describes the steps.
+//! Resizes topics without breaking their message order, and drains and retires broker sets. `docs/operate/scale.md`
+//! describes the steps.
 //!
-//! `mqadmin` drives the process. Each step is stored in the catalog, the cluster-wide store of settings, before it
-//! takes effect, and can be repeated. Brokers only apply the catalog's entries.
+//! `mqadmin` drives the process. Each step is stored in the catalog before it takes effect, and can be repeated.
+//! Brokers only apply the catalog's entries.
 //!
-//! - `resize` changes a topic's queue counts.
-//! - `drain` moves producers away from a set, or back to it.
-//! - `retire` removes a drained set from the cluster.
-//! - `reopen` makes a retired set's unconsumed messages readable again.
-//! - `session` holds the state of one run of these commands.
-//! - `survey` takes the snapshot of all topics from which a run is planned.
-//! - `fitness` checks that a set supports a topic's retention time and filters.
-//! - `moves` switches topics to their new queues.
-//! - `routes` checks and updates the routing data that producers get from the name servers.
+//! - A set is *active*, *draining* (read-only in the routes) or *retired* (removed from the cluster). A drained set is
+//!   *sealed* once it refuses sends.
+//! - A *resize* changes a topic's placements. Its record in the topic's catalog entry has the old ones (`from`), the
+//!   new ones (`to`), the step, and the *owner*: the run of `mqadmin` that drives it. Another run may take it over.
+//! - When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
+//!   its old ones. So the topic's sends are *paused* meanwhile.
+//! - *Remains* are the messages still left at a set, such as unread ones, timers and dead letters.
 
 pub(crate) mod drain;
 mod fitness;

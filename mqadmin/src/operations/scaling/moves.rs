@@ -1,10 +1,6 @@
-//! Moves topics to new *placements*, their queue counts and permission at each broker set (a master and its slaves).
-//! Progress is stored as a `Resize` record in each topic's entry in the catalog, the cluster-wide store of settings.
-//! The record names its *owner*, the run of `mqadmin` that drives it; another run may take it over.
+//! Moves topics to new placements.
 //!
-//! When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
-//! its old ones. Such a topic therefore goes through these steps. Other topics get their new queues at once, and start
-//! at step 3.
+//! An ordered topic goes through these steps. Other topics get their new queues at once, and start at step 3.
 //!
 //! 1. `Closed`: sends are paused.
 //! 2. `Switched`: the topic has its new write queues. Sends resume when its groups have consumed the old queues.
@@ -187,7 +183,6 @@ fn with_read_only_queues(placements: &Placements, others: &Placements) -> Placem
     placements
 }
 
-/// The error for a topic that another command has paused.
 pub(super) fn paused_error(topic: &str, resize: &Resize) -> Failure {
     Failure::Refused(match &resize.for_set {
         Some(set) => format!(
@@ -214,12 +209,11 @@ pub(super) fn replace_placements(entry: &mut TopicEntry, placements: &Placements
 impl Session<'_> {
     /// Pauses the ordered topics, and gives all topics their new write counts.
     pub(super) async fn switch(&self, moves: &[TopicMove]) -> Result<(), Failure> {
-        // Prepare: wait until the sets are up to date with the catalog, and until a pause would be short.
+        // Wait until the sets are up to date with the catalog, and until a pause would be short.
         self.wait_until_applied(&sets_of(moves), &[]).await?;
         self.retry(async || self.check_preconditions(moves).await)
             .await?;
         self.prepare_broadcasters(moves).await?;
-        // Pause the ordered topics, and wait until the sets have applied that.
         self.begin_moves(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|topic_move| topic_move.pauses()));
         for topic_move in paused.iter().filter(|topic_move| !topic_move.aborts()) {
@@ -242,8 +236,7 @@ impl Session<'_> {
             }
         })
         .await?;
-        // Store the order configurations (the fixed queue lists for keys) first: producers read them when their route
-        // changes.
+        // Store the order configurations first: producers read them when their route changes.
         self.store_key_mappings(moves).await?;
         self.edit_owned(&paused, &|topic_move, entry| {
             replace_placements(entry, &topic_move.switched_placements())
@@ -477,7 +470,7 @@ impl Session<'_> {
         edit: &dyn Fn(&TopicMove, &mut TopicEntry),
     ) -> Result<(), Failure> {
         self.edit_catalog(&|edits| {
-            // Mark the edit as urgent: the catalog's size limit must not keep a topic paused.
+            // The catalog's size limit must not keep a topic paused.
             edits.is_urgent = true;
             for topic_move in moves {
                 let mut entry: TopicEntry = self

@@ -1,13 +1,9 @@
-//! Part of `mqadmin broker resume`. Retiring a broker set (a master and its slaves) removes its queues from all topics,
-//! and may abandon unconsumed messages there. When the set is resumed, this module makes those messages readable again.
+//! Part of `mqadmin broker resume`. Retiring a set removes its queues from all topics, and may abandon unconsumed
+//! messages there. This module makes those messages readable again, by giving each affected topic a placement at the
+//! set with read queues only.
 //!
-//! It does so by editing the *catalog*, the cluster-wide settings, in which a *placement* is a topic's queue counts and
-//! permission at one set. Each affected topic gets a placement at the set with read queues only.
-//!
-//! Those queues are needed only until they are consumed. The catalog has a state for that: a `Resize` (a change of a
-//! topic's placements, `from` old `to` new ones) in its step `Shrinking`, in which sends go on and surplus queues wait
-//! to be consumed and removed. So the placement is added to `from` but not to `to`, as if a resize were about to remove
-//! it.
+//! Those queues are needed only until they are consumed, like the surplus queues of a resize in its step `Shrinking`.
+//! So the placement is added to `from` but not to `to`, as if a resize were about to remove it.
 
 use std::collections::BTreeMap;
 
@@ -79,8 +75,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
                 if resize.step != ResizeStep::Shrinking {
                     return Err(paused_error(topic, resize));
                 }
-                // `owner` is the run of `mqadmin` that drives the resize. Take it over: an earlier command that is
-                // still waiting to finish it would remove the queues again.
+                // Take the resize over: an earlier command that is still waiting to finish it would remove the queues
+                // again.
                 resize.owner = session.run_id;
                 resize.from.insert(set.to_owned(), *placement);
                 entry.place(set, *placement);
@@ -107,8 +103,7 @@ async fn find_covering_queue_count(
             Some(BTreeMap::from([(topic.to_owned(), queues)])),
         )
         .await?;
-        // Done if the topic has nothing in higher queues. Items without a topic are ignored, because every query
-        // returns them.
+        // Items without a topic are ignored, because every query returns them.
         if beyond.iter().all(|item| item.topic.is_none()) {
             break;
         }

@@ -1,19 +1,13 @@
-//! `topic resize`: changes a topic's *placements*, which are its queue counts at each broker set (a master and its
-//! slaves).
+//! `topic resize`: changes a topic's placements.
 //!
-//! With other write queues, a message key maps to another queue, where new messages could overtake the key's unconsumed
-//! ones. So an ordered topic is resized in these steps (`run`), and any other topic without the pause:
+//! An ordered topic is resized in these steps (`run`), and any other topic without the pause:
 //!
 //! 1. Pause the sends (`ResizeStep::Closed`).
 //! 2. Switch to the new write queues (`Switched`), and wait until producers have the new routes.
 //! 3. Resume the sends once the topic's groups have no lag.
 //! 4. Keep the old queues readable until they are consumed (`Shrinking`), and then remove them.
 //!
-//! The step is stored in the topic's `TopicEntry` in the catalog (the cluster-wide settings on the name servers). So an
-//! interrupted resize can be continued, or aborted while sends are paused.
-//!
-//! A `Session` is one run of the command, with its view of the catalog. It *owns* a resize if the entry names this run.
-//! A `TopicMove` is the planned change from the old placements to the new ones.
+//! The step is stored in the catalog, so an interrupted resize can be continued, or aborted while sends are paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,14 +52,12 @@ pub(crate) struct Resized {
 }
 
 impl Resized {
-    /// A message for the user if old queues could not be removed yet.
     pub(crate) fn unfinished_message(&self) -> Option<String> {
         let (topic, left) = (&self.change.topic, summary(&self.remains));
         (!self.remains.is_empty()).then(|| format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"))
     }
 }
 
-/// Starts or continues the requested resize, after checking that the named sets exist and are active.
 pub(crate) async fn resize(
     session: &Session<'_>,
     request: &ResizeRequest,

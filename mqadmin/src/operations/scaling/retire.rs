@@ -1,10 +1,6 @@
-//! `broker retire`: removes a broker set (a master and its slaves) from its cluster, after `broker drain` has stopped
-//! sends to it. Marks the set as retired in the catalog, the cluster-wide store of settings, and removes its queues
-//! (*placements*) from all topics.
+//! `broker retire`: marks a drained set as retired in the catalog, and removes its placements from all topics.
 //!
-//! *Remains* are the messages still left at the set. They block the retirement unless the user gives up their kind with
-//! `--abandon`. A *resize* is a change of a topic's queues in progress; it may pause sends to the topic, and is owned
-//! by the `mqadmin` run that drives it.
+//! Remains block the retirement, unless the user gives up their kind with `--abandon`.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +13,7 @@ use super::session::{Session, concurrent_change_error};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
 
-/// Retires the set. Fails if it still has messages of a kind that is not in `abandoned`. Returns the messages that were
-/// given up.
+/// Returns the messages that were given up.
 pub(crate) async fn retire(
     mut session: Session<'_>,
     set: &str,
@@ -69,8 +64,8 @@ pub(crate) async fn retire(
     Ok(remains)
 }
 
-/// Fails unless the drain has finished: the set refuses sends (is sealed), no resize has paused one of its topics, and
-/// no topic has queues only on this set.
+/// Fails unless the drain has finished: the set is sealed, no resize has paused one of its topics, and no topic has
+/// queues only on this set.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(
@@ -111,7 +106,6 @@ pub(crate) async fn count_remains(
         .await
 }
 
-/// Fails if `remains` has messages of a kind that the user has not abandoned.
 fn ensure_all_abandoned(
     set: &str,
     remains: &[RemainingMessages],
@@ -176,8 +170,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                     entry.leave(set);
                     if let Some(resize) = &mut entry.resize {
                         resize.to.remove(set);
-                        // Become the resize's owner, which stops the command that started it. That command would
-                        // otherwise put the set's queues back.
+                        // Take the resize over: the command that started it would otherwise put the set's queues back.
                         resize.owner = session.run_id;
                     }
                     // End a resize that has thereby reached its target.

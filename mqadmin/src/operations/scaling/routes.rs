@@ -1,6 +1,5 @@
-//! While mqadmin resizes a topic or drains a broker set (a master and its slaves), checks and updates what producers
-//! get from the name servers: routes, and order configurations (the fixed list of queues to which producers map a
-//! topic's keys).
+//! Checks and updates what producers get from the name servers during a resize or a drain: routes and order
+//! configurations.
 //!
 //! Each name server has its own routes, so all are asked, including those that the command line does not name. The
 //! operation starts only if all of them serve routes. A name server that fails later is skipped: it cannot give
@@ -35,7 +34,6 @@ pub(super) struct KeyMapping<'m> {
 impl KeyMapping<'_> {
     /// The new order configuration. `None` if the topic needs none.
     fn order_config(&self, old: Option<&String>) -> Option<String> {
-        // If the topic has no order configuration yet, create one only if a broker set is removed.
         let old = old
             .map(String::as_str)
             .or(self.removes_broker_set.then_some(""))?;
@@ -163,7 +161,6 @@ async fn route_at(
     call_name_server(session, server, request, TopicRouteData::from_json).await
 }
 
-/// The name servers that serve routes. Fails if none does.
 async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Failure> {
     let (mut working, mut failures) = (Vec::new(), Vec::new());
     for server in name_servers(session).await {

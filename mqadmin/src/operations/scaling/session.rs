@@ -1,10 +1,5 @@
-//! `Session`: one run of a scaling command (resize, drain, resume or retire). It caches the catalog, the cluster-wide
-//! store of settings, edits it with retries on conflict, and waits for broker sets (each a master and its slaves) to
-//! apply the edits.
-//!
-//! A resize changes a topic's queues. A drain moves traffic off a set, a resume undoes that, and a retire removes the
-//! set. A set that is neither draining nor retired is *active*. Sends to an ordered topic are paused while its queues
-//! change.
+//! `Session`: one run of a scaling command. It caches the catalog, edits it with retries on conflict, and waits for
+//! sets to apply the edits.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +83,6 @@ pub(crate) struct Session<'c> {
     /// The topics that the user has declared as ordered, in addition to those that are detected.
     pub(crate) ordered_topics: &'c [String],
     client: CatalogClient,
-    /// The cached catalog.
     content: RefCell<Content>,
 }
 
@@ -184,8 +178,8 @@ impl<'c> Session<'c> {
             .is_ok_and(|entry| entry.state == SetState::Active)
     }
 
-    /// Given a topic's queue counts per set (`placements`), returns the write queues that producers see in its route.
-    /// Inactive sets and sets without write queues are left out.
+    /// The write queues that producers see in the route of a topic with these placements. Inactive sets and sets
+    /// without write queues are left out.
     pub(super) fn write_queues<'p>(&self, placements: &'p Placements) -> BTreeMap<&'p str, i32> {
         let counts = placements
             .iter()

@@ -1,8 +1,7 @@
-//! Collects the current state of all topics, to plan a resize of topics or the drain of a broker set (a master and its
-//! slaves).
+//! Collects the current state of all topics, to plan a resize or a drain.
 //!
-//! Topic settings come from the catalog, the cluster-wide store of settings. The masters are asked for what the catalog
-//! lacks: auto-created topics, which topics are consumed in order, and which features each set supports.
+//! Topic settings come from the catalog. The masters are asked for what the catalog lacks: auto-created topics, which
+//! topics are consumed in order, and which features each set supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +20,6 @@ use crate::queries::placements::has_placements;
 pub(super) struct TopicsSnapshot {
     /// The catalog's topic entries, and synthesized entries for auto-created topics.
     pub(super) topics: BTreeMap<String, TopicEntry>,
-    /// The name servers' configuration of ordered topics, by topic.
     pub(super) order_configs: OrderConfigs,
     /// The capabilities of each set that has a master and is not retired.
     pub(super) running: BTreeMap<String, SetCapabilities>,
@@ -46,7 +44,7 @@ impl TopicsSnapshot {
                         snapshot.add_set(session, set, &addr).await?;
                     }
                 }
-                // Add all topic entries of the catalog. They replace those synthesized from the masters' answers.
+                // The catalog's entries replace those synthesized from the masters' answers.
                 snapshot.topics.extend(session.all()?);
                 Ok(snapshot)
             })
@@ -63,7 +61,6 @@ impl TopicsSnapshot {
             || self.consumed_in_order.contains(topic)
     }
 
-    /// Adds the topics and capabilities of one broker set, whose master is at `addr`.
     async fn add_set(
         &mut self,
         session: &Session<'_>,
@@ -79,7 +76,6 @@ impl TopicsSnapshot {
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
                 entry.sys_flag = topic.topic_sys_flag;
-                // Record the queues that the topic has on this set.
                 entry.place(&set, Placement::of(&topic));
             }
         }
