@@ -1,5 +1,4 @@
-//! Helpers for servers' error responses: converts one into an `Error`, and recognizes those by which a RocketMQ server,
-//! or an older mini-MQ server, rejects a request that it does not support.
+//! Interprets the error responses of servers.
 
 use minimq_client::Error;
 use minimq_protocol::Command;
@@ -7,7 +6,6 @@ use minimq_protocol::code::response;
 
 use crate::failure::cause::is_denied;
 
-/// Whether the server does not know the request code.
 pub(crate) fn is_unsupported_request(error: &Error) -> bool {
     error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
 }
@@ -19,7 +17,6 @@ pub(crate) fn may_be_unsupported(error: &Error) -> bool {
     is_unsupported_request(error) || is_denied(error)
 }
 
-/// Converts the error response of the server at `addr` into an `Error`.
 pub(super) fn refusal(addr: &str, answer: &Command) -> Error {
     Error::Refused {
         addr: addr.to_owned(),

@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use super::body_text::as_text;
 
-/// The forms in which a body is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum View {
     Json,
@@ -26,7 +25,7 @@ impl View {
         }
     }
 
-    /// Renders `body` in this form. `body` may be truncated.
+    /// `body` may be truncated.
     pub(crate) fn show(self, body: &[u8]) -> String {
         match self {
             Self::Json => indent_json(&String::from_utf8_lossy(body)),
@@ -70,7 +69,6 @@ fn indent_json(json: &str) -> String {
     out
 }
 
-/// A hex dump with 16 bytes per line: offset, hex digits and printable characters.
 fn hex_dump(bytes: &[u8]) -> String {
     let mut out = String::new();
     for (number, line) in bytes.chunks(16).enumerate() {

@@ -18,8 +18,6 @@ pub(crate) fn as_text(body: &[u8]) -> Option<&str> {
         .filter(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()))
 }
 
-/// Formats a message body for display: as text if it is printable, otherwise as its length and its first bytes in
-/// hexadecimal.
 pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
     as_text(body).map_or_else(
         || {

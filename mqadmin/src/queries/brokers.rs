@@ -36,7 +36,6 @@ pub(crate) fn version(stats: &BTreeMap<String, String>) -> String {
     }
 }
 
-/// A broker's settings by key.
 pub(crate) async fn config(cx: &Context, addr: &str) -> Result<BTreeMap<String, String>, Error> {
     Ok(parse_properties(&cx.admin.broker_config(addr).await?))
 }

@@ -1,5 +1,5 @@
-//! Reads the settings and attributes of one topic or consumer group from the master of each broker set (a master and
-//! its slaves), as keys and values.
+//! Reads the settings and attributes of one topic or consumer group from the master of each broker set, as keys and
+//! values.
 
 use minimq_client::Error;
 
@@ -38,7 +38,6 @@ impl Kind {
         }
     }
 
-    /// The settings of the topic or group `name` at one broker, or `None` if it does not exist there.
     async fn settings_at(
         self,
         cx: &Context,

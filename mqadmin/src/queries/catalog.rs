@@ -1,5 +1,4 @@
-//! Reads a cluster's catalog (the cluster-wide store of settings at the name servers), and how far each broker set (a
-//! master and its slaves) has applied it.
+//! Reads a cluster's catalog, and how far each set has applied it.
 //!
 //! Each master keeps a copy of the catalog, and reports its *membership* (`standing` in the protocol): for example
 //! `Member` if it follows the catalog, or `Lost` if the name servers no longer have the catalog that it followed.
@@ -49,7 +48,7 @@ pub(crate) struct SetStatus {
     pub(crate) report: Result<MembershipReport, String>,
 }
 
-/// The status of each set. The catalog itself is not read, so this also works after the name servers have lost it.
+/// The catalog itself is not read, so this also works after the name servers have lost it.
 pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     let mut masters = brokers_in(&info, Some(cluster))?;

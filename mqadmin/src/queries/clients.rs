@@ -33,7 +33,6 @@ impl ClientSummary {
     }
 }
 
-/// A list of groups for a table cell.
 pub(crate) fn group_list(groups: &BTreeSet<String>) -> String {
     match Vec::from_iter(groups.iter().map(String::as_str)).join(",") {
         text if text.is_empty() => "-".to_owned(),

@@ -1,5 +1,5 @@
-//! Reads, counts and filters the dead letters of consumer groups. A dead letter is "handled" once an operator has
-//! replayed or discarded it; it then stays in its topic, but is no longer listed.
+//! Reads, counts and filters the dead letters of consumer groups. A handled one stays in its topic, but is no longer
+//! listed.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -20,7 +20,6 @@ use crate::options::period::{Period, TimeRange};
 use crate::options::values::List;
 use crate::output::{terminal, text};
 
-/// Maximum number of dead letters that are listed.
 pub(crate) const MAX_LISTED_LETTERS: usize = 100_000;
 const PULL_BATCH_SIZE: i32 = 32;
 
@@ -202,7 +201,6 @@ impl DeadLetters {
         !self.queues.is_empty()
     }
 
-    /// Counts the dead letters that match the selection.
     #[cfg(feature = "console")]
     pub(crate) async fn count_selected(
         &self,

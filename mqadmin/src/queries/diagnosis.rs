@@ -1,8 +1,9 @@
 //! The cluster diagnosis, used by `mqadmin` and the web console. It runs the checks of the submodules, and returns a
 //! `Finding` for each problem: what is wrong, why that matters, and what to do.
 //!
-//! Each submodule checks one subject, usually in a function `examine`. `drift` finds settings that differ between
-//! masters, `deployed` checks deployed filters, and `causes` separates root causes from their symptoms.
+//! Each submodule checks one subject, usually in a function `examine`. The arguments of `finding` are severity, kind,
+//! subject, reason and remedy. A node is *lost* if it is down although its set lists it as a member. A set is *halted*
+//! if lost nodes have left it without a master or with too few members.
 
 mod archive;
 mod catalog;
@@ -48,14 +49,12 @@ const KIND_UNHEALTHY: &str = "cannot do its job";
 /// The kind of finding for what the user's account may not see.
 const KIND_NOT_EXAMINED: &str = "not examined";
 
-/// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
     Error,
     Warning,
 }
 
-/// A problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) severity: Severity,
@@ -91,7 +90,6 @@ impl Finding {
     }
 }
 
-/// Result of the examination.
 pub(crate) struct Diagnosis {
     pub(crate) state: ClusterState,
     /// The number of registered brokers.
@@ -178,7 +176,6 @@ fn whole_seconds<const MAX: u64>(text: &str) -> Result<u64, WrongValue> {
     within(1..=MAX)(&seconds(text)?.as_secs_f64().to_string())
 }
 
-/// Examines one cluster, or all.
 pub(crate) async fn diagnose_cluster(
     cx: &Context,
     cluster: Option<&str>,
@@ -186,7 +183,6 @@ pub(crate) async fn diagnose_cluster(
 ) -> Result<Diagnosis, Failure> {
     let state = ClusterState::read(cx, cluster).await?;
     let mut found = server_findings(&state);
-    // Check each registered broker that answers.
     let mut nodes = state.registered();
     let addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
     nodes.retain(|node| node.is_broker_reachable());
@@ -199,13 +195,12 @@ pub(crate) async fn diagnose_cluster(
     replicas::check_accounts(cx, &responding, state.layout, &mut found).await;
     check_records_and_subscriptions(cx, &responding, &mut found).await;
     quotas::examine(cx, &responding, &addresses, &mut found).await;
-    // Check each catalog (a cluster's shared settings), which the name servers serve only while they have a majority.
+    // The name servers serve a catalog only while they have a majority.
     for view in &state.topology.catalogs {
         if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
             catalog::examine(cx, view, &state, &mut found).await;
         }
     }
-    // Check and compare the settings of the masters, which have broker id 0.
     let masters = Vec::from_iter(responding.iter().filter(|address| address.id == 0));
     let masters = cx
         .map_concurrently(&masters, |address| Master::read(cx, address))
@@ -216,8 +211,7 @@ pub(crate) async fn diagnose_cluster(
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
     deployed::examine(cx, &masters, &mut found).await;
-    // Check the consumer groups, unless the name servers lack a majority: they then withhold the routes through which
-    // groups are found.
+    // Name servers without a majority withhold the routes through which groups are found.
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
@@ -229,7 +223,6 @@ pub(crate) async fn diagnose_cluster(
             other => other?,
         }
     };
-    // Join the findings that several servers report for one cause.
     let mut findings = causes::merge_shared(found);
     findings
         .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));
@@ -324,7 +317,7 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
     })
 }
 
-/// Finds corrupt commit log records, and groups whose members subscribe differently. Only mini-MQ's brokers report
+/// Finds damaged commit log records, and groups whose members subscribe differently. Only mini-MQ's brokers report
 /// these.
 async fn check_records_and_subscriptions(
     cx: &Context,

@@ -1,6 +1,5 @@
 //! Evaluates a broker's disk usage, a fraction from 0 to 1, from its runtime stats. `mqadmin` needs its own thresholds
-//! because Apache RocketMQ brokers report only their usage, and no warnings. `forecast` predicts disk usage, and
-//! `purge` covers the disk space that purging a topic frees.
+//! because Apache RocketMQ brokers report only their usage, and no warnings.
 
 mod forecast;
 mod purge;

@@ -21,8 +21,7 @@ pub(crate) enum FailureOutcome {
     DeadLetter,
 }
 
-/// `track` names the group, and gives its consumption state for `message`. Returns `None` if there is no sign that the
-/// group has failed on the message.
+/// Returns `None` if there is no sign that the group has failed on the message.
 pub(crate) async fn failure_outcome(
     cx: &Context,
     message: &Delivery,

@@ -1,5 +1,4 @@
 //! Merges what each broker reports about deployed message filters into cluster-wide lists of versions and attachments.
-//! An attachment applies a filter (a WebAssembly module or an expression) to one consumer group and topic.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +22,6 @@ pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
     text::one_line(&Vec::from_iter(pairs).join(" "), usize::MAX)
 }
 
-/// An error message for each broker whose request failed.
 pub(crate) fn broker_error_lines(brokers: &[(String, Error)]) -> Vec<String> {
     let line = |(name, error): &(String, Error)| Failure::describe_error_at(name, error);
     brokers.iter().map(line).collect()

@@ -14,7 +14,6 @@ use crate::output::report::Colour;
 
 pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin account: give one with --access-key and MINIMQ_SECRET_KEY";
 
-/// The state of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Health {
     /// The server has answered, with this list of its problems.
@@ -26,7 +25,6 @@ pub(crate) enum Health {
 }
 
 impl Health {
-    /// Reads the health from a broker's runtime stats (`GET_BROKER_RUNTIME_INFO`).
     pub(crate) fn of_broker(stats: &Result<BTreeMap<String, String>, Error>) -> Self {
         match stats {
             Ok(stats) => Self::Reported(ProblemList::from_fields(|key| {
@@ -64,7 +62,6 @@ impl Health {
         }
     }
 
-    /// The terminal colour for this state. `None` if the server is healthy and has no warnings.
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self {
             Self::Reported(_) if self.is_healthy() => {

@@ -69,8 +69,7 @@ impl GroupLag {
         self.most_delayed_topic(limit).is_some()
     }
 
-    /// The late topic whose oldest message has waited longest. A topic is late if that message has waited for `limit`,
-    /// and the group will not catch up within another `limit`.
+    /// The late topic whose oldest message has waited longest.
     pub(crate) fn most_delayed_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
         let late = self.topics.iter().filter(|(_, lag)| lag.is_late(limit));
         late.max_by_key(|(_, lag)| lag.oldest_age)

@@ -1,5 +1,5 @@
 //! Finds the messages with a key, wherever they are (queues, timers, transactions, retries or dead letters), and their
-//! state in each consumer group. Sends one request to each broker set (a master and its slaves).
+//! state in each consumer group. Sends one request to each broker set.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -47,7 +47,6 @@ pub(crate) struct KeyMatches {
     pub(crate) is_truncated: bool,
     /// Whether some broker does not support the request.
     pub(crate) is_unsupported: bool,
-    /// What was not searched.
     pub(crate) unsearched: Vec<String>,
 }
 

@@ -1,19 +1,5 @@
 //! Queries of a cluster that `mqadmin`'s commands and the web console share: the requests, and the interpretation of
-//! their answers. Nothing here imports the commands or the console.
-//!
-//! Most modules are named after what they query. The others:
-//!
-//! - `answers` recognizes the errors of servers that do not support a request.
-//! - `body` and `body_text` format message bodies.
-//! - `by_name` reads the settings of a topic or group from one broker, `by_set` from each master, and `catalog` from
-//!   the cluster-wide store at the name servers.
-//! - `placements` reads a topic's queue counts at each master.
-//! - `reading` scans a queue, `search` finds the messages that match a `selection`, and `locate` finds messages by key.
-//! - `one_queue` describes the next message that a group has to consume in a queue.
-//! - `losses` counts messages that were removed unconsumed, and `remains` describes those that keep a queue from being
-//!   removed.
-//! - `ranking` sorts topics and groups by size, rate or lag.
-//! - `where_filter` implements the `--where` expression, and `where_trial` tries one on recent messages.
+//! their answers.
 
 pub(crate) mod answers;
 pub(crate) mod body;

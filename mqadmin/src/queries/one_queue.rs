@@ -39,7 +39,7 @@ pub(crate) async fn message_at(
     Ok(messages.find(|message| message.queue_offset() == offset))
 }
 
-/// Formats `message ID (key K) at offset N`. A message that could not be read, such as a corrupt one, is described by
+/// Formats `message ID (key K) at offset N`. A message that could not be read, such as a damaged one, is described by
 /// its offset alone.
 pub(crate) fn describe_message(message: Option<&Delivery>, offset: i64) -> String {
     let Some(message) = message else {

@@ -14,7 +14,6 @@ use crate::output::columns::{Cell, formatted_cell};
 use crate::output::report::Colour;
 use crate::output::text;
 
-/// The present state of a broker.
 #[derive(Clone)]
 pub(crate) struct BrokerState {
     pub(crate) address: BrokerAddress,
@@ -105,7 +104,6 @@ impl BrokerState {
         }
     }
 
-    /// One runtime stat, if the broker has reported it.
     pub(crate) fn stat(&self, key: &str) -> Option<&str> {
         self.stats.as_ref().ok()?.get(key).map(String::as_str)
     }
@@ -152,7 +150,6 @@ pub(crate) async fn states_of(cx: &Context, addresses: Vec<BrokerAddress>) -> Ve
     brokers
 }
 
-/// The state of a filter server: a process that runs message filters for the broker at `broker_addr`.
 pub(crate) struct FilterServerState {
     pub(crate) addr: String,
     pub(crate) broker_addr: String,

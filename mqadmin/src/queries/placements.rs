@@ -1,5 +1,4 @@
-//! Reads a topic's placements: its queue counts and permission at each broker set (a master and its slaves). They come
-//! from the catalog, the cluster-wide store of settings, and so include the sets that are down.
+//! Reads a topic's placements. They come from the catalog, and so include the sets that are down.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +26,6 @@ pub(crate) async fn read_from_catalog(
     catalog: &CatalogView,
     name: &str,
 ) -> Result<Option<TopicBySet>, Error> {
-    // `proposer` is the address of the master through which mqadmin reads and changes the catalog.
     let Some(entry) = cx.admin.topic_entry(&catalog.proposer, name).await? else {
         return Ok(None);
     };
@@ -58,7 +56,6 @@ pub(crate) async fn read_auto_created(
 ) -> TopicBySet {
     let sets = Vec::from_iter(&catalog.sets);
     let found = cx.map_concurrently(&sets, async |&(set, view)| {
-        // Skip a set if it has no master, the request fails, or the topic does not exist there.
         Some((set.clone(), find(cx, view.master()?, name).await.ok()??))
     });
     found.await.into_iter().flatten().collect()

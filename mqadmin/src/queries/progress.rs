@@ -57,7 +57,6 @@ pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, 
     owners
 }
 
-/// The number of messages by which a group is behind in a queue.
 pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {
     offsets
         .broker_offset

@@ -15,7 +15,6 @@ pub(crate) struct ProxyState {
 }
 
 impl ProxyState {
-    /// Derives the state from a name server's record of the proxy.
     fn new(known: KnownProxy) -> Self {
         let mut report = known.report;
         let state = if known.is_away {

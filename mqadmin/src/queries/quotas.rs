@@ -11,7 +11,6 @@ use crate::failure::Failure;
 /// A quota counts as *limiting* (currently throttling clients) for this long after it has refused or delayed a request.
 const LIMITING_WINDOW_MS: i64 = 60_000;
 
-/// A quota at one broker.
 pub(crate) struct Quota {
     pub(crate) addr: String,
     /// The broker's name, or its address if no name server lists it.
@@ -59,8 +58,8 @@ pub(super) async fn usage_at(cx: &Context, addr: &str) -> Result<Vec<QuotaUsage>
     }
 }
 
-/// Queries the brokers at `addrs`. Returns their quotas, the limiting ones first, and an error message for each broker
-/// that did not answer. `registered` is the name servers' broker list, which supplies names and ids (0 is a master).
+/// Returns the quotas of the brokers at `addrs`, the limiting ones first, and an error message for each broker that did
+/// not answer. `registered` supplies their names and ids.
 pub(crate) async fn quotas_at(
     cx: &Context,
     addrs: &[String],

@@ -1,5 +1,5 @@
-//! Collects the size, message rate and consumer lag of topics from all broker sets (each a master and its slaves), and
-//! sorts lists of topics or groups by these stats.
+//! Collects the size, message rate and consumer lag of topics from all broker sets, and sorts lists of topics or groups
+//! by these stats.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -189,8 +189,8 @@ async fn lags(
 /// The totals by topic, and the errors of failed requests.
 type Totals = (BTreeMap<String, TopicTotal>, Vec<String>);
 
-/// Reads the totals with one request to each broker set (a master and its slaves). The result may have further topics,
-/// such as internal ones without a route.
+/// Reads the totals with one request to each broker set. The result may have further topics, such as internal ones
+/// without a route.
 pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
     let mut query = UsageQuery::default();
     // The query takes one topic, or none for all.

@@ -8,7 +8,6 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::period::TimeRange;
 
-/// The number of messages in one pull.
 const PULL_BATCH_SIZE: i32 = 32;
 
 /// A range of a queue, and the filter for its messages.

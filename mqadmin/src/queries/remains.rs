@@ -1,11 +1,10 @@
-//! Formats the counts of messages that are still left at a broker set (a master and its slaves), such as unconsumed
-//! ones. These messages block the removal of queues when a topic is shrunk or the set is taken out of the cluster.
+//! Formats the counts of messages that are still left at a set. They block the removal of queues when a topic is shrunk
+//! or the set is retired.
 
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 
 use crate::output::text;
 
-/// Maximum number of items listed in a summary.
 const MAX_LISTED_ITEMS: usize = 20;
 
 /// Lists the items on one line, each as `KIND: COUNT of GROUP in TOPIC (until TIME)`, such as
@@ -19,7 +18,7 @@ pub(crate) fn summary(items: &[RemainingMessages]) -> String {
             .ends_ms
             .map(|ms| format!(" (until {})", text::time_or_na(ms)));
         // A count is unknown if the messages are out of the broker's reach: in a previous data folder ("store") of the
-        // set, or in the archive (tiered storage).
+        // set, or in the archive.
         let count = match item.is_count_unknown {
             true if item.kind == RemainsKind::Lag => "an unknown number (the set has come back with an empty store, and its earlier one may have messages)".to_owned(),
             true => "an unknown number (the archive does not answer, or another store wrote it: see `mqbroker --restore-archive`)".to_owned(),

@@ -1,5 +1,5 @@
 //! Queries the name servers that elect broker masters: which of them is the leader, and which members each broker set
-//! (a master and its slaves) has.
+//! has.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +90,6 @@ pub(crate) async fn absent_members(
     let mut absent = Vec::new();
     for (name, set) in &sets.replicas_info_table {
         let registered = || brokers.iter().filter(|broker| broker.broker_name == *name);
-        // Skip the sets that were taken out of use, and those of other clusters.
         if topology.is_retired(name)
             || registered()
                 .any(|broker| cluster.is_some_and(|requested| requested != broker.cluster))

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::quotas::usage_at;
 use crate::connection::context::Context;
 
-/// Settings and attributes, keyed by their names in a cluster file (the YAML of `mqadmin apply`).
+/// Settings and attributes, keyed by their names in a cluster file.
 pub(crate) type Settings = BTreeMap<String, Value>;
 
 pub(crate) fn settings_from_attributes(attributes: Option<&Attributes>) -> Settings {
@@ -68,7 +68,6 @@ pub(crate) fn user_settings(user: &UserInfo) -> Settings {
     ])
 }
 
-/// The type of an ACL policy, `Custom` by default.
 pub(crate) fn policy_type(policy: &PolicyInfo) -> &str {
     policy.policy_type.as_deref().unwrap_or("Custom")
 }
@@ -88,7 +87,6 @@ pub(crate) fn value_text(value: Option<&Value>) -> String {
     }
 }
 
-/// The quotas of a broker, by account.
 pub(crate) async fn account_quotas(
     cx: &Context,
     addr: &str,

@@ -26,8 +26,8 @@ impl Rate {
     }
 }
 
-/// Sums a statistic over the brokers at the addresses `masters`. `stats_name` is RocketMQ's name for the statistic,
-/// such as `TOPIC_PUT_NUMS`, and `stats_key` is its subject, such as a topic. A failed request counts as 0.
+/// `stats_name` is RocketMQ's name for the statistic, such as `TOPIC_PUT_NUMS`, and `stats_key` is its subject, such as
+/// a topic. A failed request counts as 0.
 pub(crate) async fn rate(
     cx: &Context,
     masters: &[String],
@@ -51,7 +51,6 @@ pub(crate) async fn rate(
         .fold(Rate::default(), Rate::add)
 }
 
-/// The addresses of the masters (broker id 0) that host `topic`.
 pub(crate) async fn masters_of(cx: &Context, topic: &str) -> Result<Vec<String>, Error> {
     let route = cx.admin.topic_route(topic).await?;
     let brokers = route.data.broker_datas.iter();

@@ -1,4 +1,4 @@
-//! Lists a topic's timed messages: those that are scheduled for a later time and not delivered yet.
+//! Lists a topic's timed messages.
 
 use minimq_protocol::body::WaitingMessage;
 
@@ -14,7 +14,6 @@ pub(crate) async fn fetch_timed_messages(
     max: usize,
 ) -> Result<(Vec<WaitingMessage>, Vec<String>), Failure> {
     let brokers = cx.admin.topic_route(topic).await?.data.broker_datas.clone();
-    // Broker id 0 is the master.
     let answers = cx.map_concurrently(&brokers, async |broker| match broker.broker_addrs.get(&0) {
         Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
         None => Err(Failure::Refused(format!(
@@ -26,7 +25,6 @@ pub(crate) async fn fetch_timed_messages(
     for (broker, answer) in brokers.iter().zip(answers.await) {
         match answer {
             Ok(found) => messages.extend(found),
-            // Every broker has failed.
             Err(failure) if failures.len() + 1 == brokers.len() => return Err(failure),
             Err(failure) => {
                 failures.push(format!("{}: {}", broker.broker_name, failure.describe()))

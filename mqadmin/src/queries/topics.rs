@@ -23,7 +23,6 @@ pub(crate) fn is_broker_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
     name::is_system_topic(topic) || brokers.iter().any(is_named_after)
 }
 
-/// Whether users have created this topic, and not the brokers.
 pub(crate) fn is_user_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
     !is_broker_topic(topic, brokers) && !is_retry_or_dlq_topic(topic)
 }

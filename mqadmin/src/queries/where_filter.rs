@@ -58,7 +58,6 @@ pub(crate) struct WhereEvaluator {
 }
 
 impl WhereEvaluator {
-    /// Whether the message passes the filter.
     pub(crate) fn keeps(&self, message: &MessageView) -> Result<bool, UnreadableBody> {
         self.expression.keeps(
             message,

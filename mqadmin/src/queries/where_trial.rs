@@ -20,7 +20,6 @@ const SAMPLE_SIZE: usize = 1000;
 /// The time limit of a trial, so that large messages or a hung broker cannot delay attaching the filter.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Counts the expression's results over the sample.
 #[derive(Default)]
 struct Verdicts {
     messages: u64,
@@ -42,7 +41,6 @@ impl Verdicts {
     }
 }
 
-/// One run of an expression over a sample of messages, with its results.
 pub(crate) struct Trial {
     evaluator: WhereEvaluator,
     verdicts: RefCell<Verdicts>,
@@ -51,8 +49,7 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Runs the trial. Read errors are recorded instead of returned, because a filter can be attached to a topic that
-    /// cannot be read.
+    /// Read errors are recorded instead of returned, because a filter can be attached to a topic that cannot be read.
     pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
         let mut trial = Self {
             evaluator: condition.new_evaluator(),
@@ -93,7 +90,6 @@ impl Trial {
                 self.verdicts
                     .borrow_mut()
                     .add(self.evaluator.keeps(message.record()));
-                // Continue the scan.
                 Ok(true)
             })
             .await

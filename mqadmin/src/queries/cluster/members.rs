@@ -1,5 +1,4 @@
-//! Finds all members of each broker set (a master and its slaves), including those that are down. A `Node` is one
-//! member: a broker, and the name server in its process if there is one.
+//! Finds all members of each broker set, including those that are down.
 //!
 //! Three sources are combined:
 //! - The routes, which forget a broker that stops.
@@ -27,7 +26,7 @@ pub(super) struct Sources<'s> {
 
 impl Sources<'_> {
     /// Groups the `registered` nodes into sets, adds the unregistered members, and queries those that may be running. A
-    /// retired set (taken out of use) appears only with its registered nodes.
+    /// retired set appears only with its registered nodes.
     pub(super) async fn sets(
         &self,
         cx: &Context,

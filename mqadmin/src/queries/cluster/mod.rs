@@ -1,8 +1,8 @@
 //! `ClusterState`: a snapshot of all servers of a cluster, including those that are down, for status output and the
 //! diagnosis. The number of requests depends only on the number of servers, not on topics or groups.
 //!
-//! A `Node` is one broker, with the name server in its process if it has one. A `BrokerSet` is a master and its slaves.
-//! Name servers that elect masters form a Raft group, and are called voters.
+//! A `Node` is one broker, with the name server in its process if it has one. Name servers that elect masters form a
+//! Raft group, and are called *voters*.
 
 mod members;
 mod name_server;
@@ -107,8 +107,8 @@ impl ClusterState {
             .iter()
             .map(|server| server.group_size)
             .max()?;
-        // Count the name servers that cannot vote. `minimq node` processes know all their peers, so count among the
-        // nodes if they run name servers. Otherwise only the name servers that `mqadmin` was given are known.
+        // `minimq node` processes know all their peers, so count among the nodes if they run name servers. Otherwise
+        // only the name servers that `mqadmin` was given are known.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {
@@ -117,7 +117,6 @@ impl ClusterState {
                 .filter(|server| !server.can_vote())
                 .count()
         };
-        // A majority is `total / 2 + 1`.
         total.checked_sub(lost + total / 2 + 1)
     }
 }

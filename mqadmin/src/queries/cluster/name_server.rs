@@ -1,5 +1,4 @@
-//! Queries each name server for its health, its registered brokers, and whether it knows a Raft leader. Name servers
-//! that elect broker masters form a Raft group, and can elect only while that group has a leader.
+//! Queries each name server for its health, its registered brokers, and whether it knows a Raft leader.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +25,7 @@ pub(crate) struct NameServer {
     pub(crate) elections: Elections,
     /// The addresses of the brokers registered at this server, or the error of that request.
     pub(crate) brokers: Result<BTreeSet<String>, String>,
-    /// Describes the all-in-one `minimq` process in which the server runs, if any, and that process's peers.
+    /// Describes the `minimq` process in which the server runs, if any, and that process's peers.
     pub(super) deployment: Option<Deployment>,
     /// The number of name servers in this server's Raft group; 1 if it has no group or did not answer.
     pub(super) group_size: usize,

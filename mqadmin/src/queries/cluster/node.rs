@@ -1,5 +1,4 @@
-//! What `mqadmin` has observed about one node of a cluster. A node is a broker plus, if it was started with
-//! `minimq node`, the name server in the same process. A "set" is a broker set: a master and its slaves.
+//! What `mqadmin` has observed about one node.
 
 use std::collections::BTreeMap;
 
@@ -27,9 +26,8 @@ pub(crate) struct Membership {
 
 pub(crate) struct Node {
     pub(crate) broker: BrokerState,
-    /// Whether the broker is registered at the name servers.
     pub(crate) is_registered: bool,
-    /// The broker's configuration. Empty if it could not be read.
+    /// Empty if it could not be read.
     pub(crate) config: BTreeMap<String, String>,
     pub(crate) replication: Option<HaRuntimeInfo>,
     pub(crate) membership: Option<Membership>,
@@ -70,7 +68,6 @@ impl Node {
         }
     }
 
-    /// The broker's address.
     pub(crate) fn addr(&self) -> &str {
         &self.broker.address.addr
     }
@@ -111,7 +108,6 @@ impl Node {
         !self.broker.state.is_unreachable()
     }
 
-    /// Whether the node's broker or its name server is reachable.
     pub(crate) fn is_running(&self) -> bool {
         self.is_broker_reachable()
             || self
@@ -151,7 +147,6 @@ impl Node {
                 .map_or(self.is_running(), NameServer::can_vote)
     }
 
-    /// The problems that the node's broker and name server report.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
         let name_server_problems = self
             .name_server

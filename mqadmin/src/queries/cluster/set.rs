@@ -1,5 +1,4 @@
-//! The state of a broker set as mqadmin observes it. A *broker set* is a master and its slaves, which share a broker
-//! name and replicate one commit log. A `Node` is one of these members.
+//! What `mqadmin` has observed about one broker set.
 
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::perm;
@@ -41,7 +40,6 @@ impl BrokerSet {
         })
     }
 
-    /// Whether too few members are running to store the required copies of a message.
     pub(crate) fn lacks_members(&self) -> bool {
         self.running_count() < self.required_copies()
     }
@@ -84,7 +82,6 @@ impl BrokerSet {
         }
     }
 
-    /// Sets each slave's replication lag, relative to the end of the master's commit log.
     pub(super) fn measure_lags(&mut self) {
         let master_log_end = self.master().and_then(|master| master.broker.log_end());
         for node in self.nodes.iter_mut().filter(|node| !node.is_master()) {

@@ -1,8 +1,7 @@
 //! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more node
 //! failures they would survive.
 //!
-//! A *node* is a broker together with the servers that run in its process. The texts say "node" for a cluster of such
-//! all-in-one processes (`Layout::Nodes`), and otherwise "broker" or "server".
+//! The texts say "node" for `Layout::Nodes`, and otherwise "broker" or "server".
 
 use minimq_protocol::internal::health::{Impact, ProblemKind};
 
@@ -10,7 +9,7 @@ use super::{BrokerSet, ClusterState, Layout, Node};
 use crate::output::text;
 use crate::queries::health::Health;
 
-/// Whether a broker set (a master and its slaves) accepts sends, and how safely. Ordered from worst to best.
+/// Whether a set accepts sends, and how safely. Ordered from worst to best.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum SendAvailability {
     Refused(String),
@@ -36,7 +35,6 @@ impl ClusterState {
                 .map(|set| (self.send_availability(set), &set.name)),
         );
         sets.sort();
-        // Ignore retired sets, which were taken out of the cluster and get no sends.
         sets.retain(|(_, name)| !self.topology.is_retired(name));
         let Some((worst, _)) = sets.first() else {
             return "No broker runs. Sends are refused.".to_owned();

@@ -1,5 +1,4 @@
-//! Part of the cluster diagnosis: finds archives (a broker's long-term message storage) that fail or have gaps, and
-//! topics whose retention differs between brokers.
+//! Finds archives that fail or have gaps, and topics whose retention differs between brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +9,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
 
-/// Adds the archive findings. `nodes` are the brokers to ask, masters and slaves alike.
+/// `nodes` are the brokers to ask, masters and slaves alike.
 pub(super) async fn examine(
     cx: &Context,
     nodes: &[&Node],
@@ -26,7 +25,6 @@ pub(super) async fn examine(
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
         check_archive_error(node, &status, findings);
-        // Broker id 0 is the master.
         if address.id == 0 {
             findings.extend(gap_findings(address, &status));
             let master = masters.iter().find(|master| master.address == address);
@@ -43,7 +41,7 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     let set = &node.broker.address.broker_name;
     // Replace the generic health finding, which has the same reason but no specific remedy.
     findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
-    // An archive is read-only until this broker set (a master and its slaves) has "adopted" it as its owner.
+    // An archive is read-only until this set has adopted it.
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",

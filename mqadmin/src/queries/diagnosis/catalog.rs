@@ -1,6 +1,4 @@
-//! Part of the cluster diagnosis: checks the catalog, the cluster-wide store of settings that the name servers keep and
-//! each broker set (a master and its slaves) applies. A broker's own errors in applying it appear in that broker's
-//! health instead.
+//! Checks the catalog. A broker's own errors in applying it appear in that broker's health instead.
 
 use minimq_client::internal::catalog_client;
 use minimq_protocol::internal::catalog::content::Content;
@@ -58,8 +56,6 @@ pub(super) async fn examine(
 /// Finds sets whose release does not support a catalog. Such a broker reports itself as healthy.
 async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
-        // The set has not joined the catalog (it has no state there), and its master does not know the request for its
-        // catalog status.
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
             && is_unsupported_request(&error)

@@ -1,13 +1,11 @@
-//! Part of the cluster diagnosis: separates root causes from their symptoms, so that each cause is reported once. A
-//! node is a `minimq node` process, which runs a broker and possibly a name server.
+//! Separates root causes from their symptoms, so that each cause is reported once.
 
 use minimq_protocol::internal::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
 
 use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 
-/// The kinds of findings (diagnosed problems) in which one cause produces the same `reason` text at every affected
-/// server.
+/// The kinds of findings in which one cause produces the same `reason` text at every affected server.
 const MERGEABLE_KINDS: [&str; 5] = [
     KIND_UNHEALTHY,
     "at risk",
@@ -42,9 +40,7 @@ fn is_listed_last(subject: &str, list: &str) -> bool {
         .is_some_and(|before| before.is_empty() || before.ends_with(", "))
 }
 
-/// Whether a node is *lost*: it is down, although the `--peers` option or its broker set (a master and its slaves)
-/// lists it as a member. One finding then covers both its broker and its name server. Only applies to clusters that are
-/// deployed as nodes.
+/// One finding covers both the broker and the name server of a lost node.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()
@@ -56,13 +52,11 @@ pub(super) fn lost_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
 }
 
 /// Whether lost nodes have left the name servers without a majority, so that they can neither elect masters nor serve
-/// the catalog (the cluster-wide settings).
+/// the catalog.
 pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
-    // The number of further failures that can be tolerated is `None` once the majority is gone.
     lost_nodes(state).next().is_some() && state.tolerable_voter_failures().is_none()
 }
 
-/// Whether lost nodes explain why a broker set has no master, or too few replicas.
 pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> bool {
     set.nodes.iter().any(|node| is_lost(state, node))
         && (set.lacks_members() || set.master().is_none())

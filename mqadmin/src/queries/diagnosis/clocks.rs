@@ -1,12 +1,10 @@
-//! Part of the cluster diagnosis: finds brokers whose clocks differ from that of the machine that runs `mqadmin`.
+//! Finds brokers whose clocks differ from that of the machine that runs `mqadmin`.
 
 use std::collections::BTreeMap;
 
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 
-/// Returns a warning if the clock of the broker `node` is off by more than `max_skew_s`. Returns `None` otherwise, or
-/// if the broker's stats are unavailable.
 pub(super) fn examine(node: &Node, max_skew_s: u64) -> Option<Finding> {
     // `time_ms` is the local time at which the stats arrived.
     let skew_s = clock_difference_s(node.broker.stats.as_ref().ok()?, node.broker.time_ms)?;

@@ -1,8 +1,4 @@
-//! Part of the cluster diagnosis: finds topics that may store a repeated send twice, although they have a deduplication
-//! window (`dedup.window`).
-//!
-//! A `finding` has a severity, a kind, a subject, a reason and a remedy, in this order. "Classic" producers are those
-//! that use RocketMQ's remoting protocol rather than gRPC.
+//! Finds topics that may store a repeated send twice, although they have a deduplication window (`dedup.window`).
 
 use std::collections::BTreeMap;
 
@@ -12,8 +8,8 @@ use minimq_protocol::perm;
 use super::{Finding, Master, Severity, finding};
 use crate::output::text;
 
-/// Finds deduplicated topics that are writable at several broker sets (each a master and its slaves). A set recognizes
-/// only the repeats of messages that it has stored itself.
+/// Finds deduplicated topics that are writable at several broker sets. A set recognizes only the repeats of messages
+/// that it has stored itself.
 pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     // For each topic, its window at each set.
     let mut topics = BTreeMap::<&str, BTreeMap<&str, Option<&String>>>::new();
@@ -44,7 +40,6 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
                 text::quoted(topic), names[1]
             ),
         ));
-        // The sets do not all have the same window.
         if window_by_set.values().min() != window_by_set.values().max() {
             let windows: Vec<String> = window_by_set
                 .iter()

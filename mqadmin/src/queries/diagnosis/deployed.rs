@@ -1,5 +1,4 @@
-//! Part of the cluster diagnosis: finds masters that differ in their deployed message filters, either in the versions
-//! that they store or in their attachments. An attachment applies a filter to one consumer group and topic.
+//! Finds masters that differ in the versions or the attachments of their deployed filters.
 
 use super::{Finding, Master, Severity, finding};
 use crate::connection::context::Context;
@@ -38,9 +37,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         )
         .join(", ")
     };
-    // Compare the attachments of each group and topic. `variants` has one entry for each distinct attachment, with the
-    // masters that have it. Build one description per variant, and one for the masters without an attachment. If there
-    // are several descriptions, the masters disagree.
+    // `variants` has one entry for each distinct attachment of a group and topic, with the masters that have it.
     for variants in attachments(&filters).chunk_by(|a, b| {
         let [a, b] = [a, b].map(|entry| &entry.totals.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
@@ -105,7 +102,6 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
             );
         }
     }
-    // Compare the stored filter versions: report each version that some master lacks.
     for entry in versions(&filters)
         .iter()
         .filter(|entry| entry.brokers.len() < compared_masters.len())

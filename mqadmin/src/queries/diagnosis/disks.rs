@@ -1,6 +1,5 @@
-//! Part of the cluster diagnosis: checks the disk of a *node*, a broker together with the name server in its process,
-//! if any. A full, slow or hung disk can make both servers report several *problems*. This module merges them into
-//! one *finding*, the entry with a reason and a remedy that the operator sees.
+//! Checks the disk of a node. A full, slow or hung disk can make both its broker and its name server report several
+//! problems, which are merged into one finding.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
@@ -11,7 +10,6 @@ use crate::queries::disk;
 const FREE_SPACE_REMEDY: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
     docs/operate/retain.md how to remove one topic's bytes without losing those of others";
 
-/// Returns the finding for the node's disk, if the disk is nearly full or causes problems.
 pub(super) fn examine(node: &Node) -> Option<Finding> {
     let problems = Vec::from_iter(
         node.problems()

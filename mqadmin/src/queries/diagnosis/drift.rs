@@ -1,5 +1,4 @@
-//! Part of the cluster diagnosis: finds topic, group, quota, broker and user settings that differ between the broker
-//! sets (each a master and its slaves) of a cluster.
+//! Finds topic, group, quota, broker and user settings that differ between the broker sets of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

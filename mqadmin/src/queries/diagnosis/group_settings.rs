@@ -1,5 +1,5 @@
-//! One check of the cluster diagnosis. A consumer group must be configured on every master broker that hosts one of its
-//! topics, or the messages on that master are not consumed.
+//! A consumer group must be configured on every master broker that hosts one of its topics, or the messages on that
+//! master are not consumed.
 
 use super::{Finding, Master, Severity, finding};
 use crate::output::text;

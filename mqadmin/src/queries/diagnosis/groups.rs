@@ -1,6 +1,4 @@
-//! Part of the cluster diagnosis: finds problems of consumer groups and their members. A member either pulls the queues
-//! assigned to it, or *receives*: it gets and acknowledges messages one by one (RocketMQ's POP). Each problem is built
-//! by `finding` from a severity, a title, a subject, a reason and a remedy.
+//! Finds problems of consumer groups and their members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,8 +25,7 @@ const MAX_QUERIED_GROUPS: usize = 200;
 /// A group that has been idle for a shorter time may just be restarting, so nothing suggests deleting it.
 const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
 
-/// Finds groups that stay behind or have no consumers, duplicate client ids, queues without an owner, stuck members,
-/// and dead letters. Returns the errors that left the check incomplete.
+/// Returns the errors that left the check incomplete.
 pub(super) async fn examine(
     cx: &Context,
     state: &ClusterState,
@@ -364,7 +361,6 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// The topics that any member subscribes, without retry topics.
 fn subscribed_topics(members: &MemberReports) -> BTreeSet<&str> {
     let subscriptions = members.values().flat_map(|info| &info.subscription_set);
     subscriptions
@@ -373,7 +369,6 @@ fn subscribed_topics(members: &MemberReports) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Finds queues of subscribed topics that no member consumes.
 async fn check_unowned_queues(
     cx: &Context,
     reports: &[(&GroupProgress, MemberReports)],

@@ -1,5 +1,4 @@
-//! Part of the cluster diagnosis: finds broker sets (a master and its slaves) whose members are configured differently,
-//! so that a failover would change how the set behaves.
+//! Finds sets whose members are configured differently, so that a failover would change how the set behaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

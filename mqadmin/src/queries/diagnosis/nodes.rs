@@ -1,7 +1,4 @@
-//! Part of the cluster diagnosis: finds brokers and nodes (`minimq node` processes, which run a broker and possibly a
-//! name server) that are down or report problems.
-//!
-//! A *set* is a master and its slaves. The arguments of `finding` are severity, kind, subject, reason and remedy.
+//! Finds brokers and nodes that are down or report problems.
 
 use minimq_protocol::internal::health::ProblemKind;
 
@@ -45,7 +42,6 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
-/// The finding for a node that is entirely down. Its set is "halted" if it now has no master or too few members.
 fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     let is_halted = causes::is_halted_by_lost_nodes(state, set);
     let effect = if set.running_count() == 0 {

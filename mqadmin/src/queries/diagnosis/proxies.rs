@@ -1,5 +1,4 @@
-//! Part of the cluster diagnosis: finds proxies that have stopped reporting to the name servers, report problems, or
-//! ignore their clients' namespaces.
+//! Finds proxies that have stopped reporting to the name servers, report problems, or ignore their clients' namespaces.
 
 use super::{Finding, Severity, causes, finding, reported};
 use crate::queries::cluster::ClusterState;
@@ -7,9 +6,9 @@ use crate::queries::health::Health;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let proxies = &state.proxies;
-    // A proxy may run inside a node (a `minimq node` process). A node that is down has its own finding, so its proxy
-    // should not be reported again. Proxies are known by IP address and nodes by name, so they cannot be paired. Assume
-    // that the lost nodes explain all unreachable proxies if there are at least as many of them.
+    // A proxy may run inside a node. A node that is down has its own finding, so its proxy should not be reported
+    // again. Proxies are known by IP address and nodes by name, so they cannot be paired. Assume that the lost nodes
+    // explain all unreachable proxies if there are at least as many of them.
     let unreachable_count = proxies
         .iter()
         .filter(|proxy| proxy.state.is_unreachable())
@@ -26,10 +25,8 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
             continue;
         }
         let subject = format!("proxy {}", proxy.report.addr);
-        // Add the problems that the proxy itself reports.
         findings.extend(reported::findings_from_health(&subject, &proxy.state));
         if let Health::Unreachable(why) = &proxy.state {
-            // The arguments are severity, kind, subject, reason and remedy.
             findings.push(finding(
                 severity,
                 "proxy away",

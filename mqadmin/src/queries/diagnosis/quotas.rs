@@ -1,13 +1,11 @@
-//! Part of the cluster diagnosis: finds the topics, groups and accounts that a quota has throttled in the last
-//! minute.
+//! Finds the topics, groups and accounts that a quota has throttled in the last minute.
 
 use super::{Finding, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
 
-/// Queries the `alive` brokers, and adds a warning for each quota that is throttling. `registered`, the brokers that
-/// the name servers list, only supplies broker names.
+/// `registered` only supplies broker names.
 pub(super) async fn examine(
     cx: &Context,
     alive: &[&BrokerAddress],

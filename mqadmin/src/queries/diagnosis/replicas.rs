@@ -1,9 +1,5 @@
-//! Part of the cluster diagnosis: checks replication in each broker set (a master and its slaves). Finds sets without a
-//! master or slaves, slaves that lag or do not replicate, and members that differ in failover settings, accounts or
-//! filter servers.
-//!
-//! A `Node` is one broker with what it has reported. The remedies depend on the cluster's `Layout`: `minimq node` on
-//! each machine, a single `minimq` process, or separate programs.
+//! Finds sets without a master or slaves, slaves that lag or do not replicate, and members that differ in failover
+//! settings, accounts or filter servers.
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
@@ -58,8 +54,7 @@ fn check_failover_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Checks each set and its slaves. Skips sets that are halted because machines are down, and slaves with a failed disk:
-/// other checks report those causes.
+/// Skips halted sets, and slaves with a failed disk: other checks report those causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for set in state
@@ -88,7 +83,6 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
-/// The finding for a set that has no registered master.
 fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     if set.nodes.iter().any(Node::is_master) {
         return None;
@@ -269,7 +263,6 @@ fn check_lag(master: &Node, slave: &Node) -> Option<Finding> {
     ))
 }
 
-/// Whether two brokers belong to one set: they have the same cluster and broker name.
 fn same_set(member: &BrokerAddress, other: &BrokerAddress) -> bool {
     (&member.cluster, &member.broker_name) == (&other.cluster, &other.broker_name)
 }

@@ -1,12 +1,10 @@
-//! Part of the cluster diagnosis: turns the problems that servers report about themselves into findings with a remedy.
+//! Turns the problems that servers report about themselves into findings with a remedy.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
 use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
 
-/// Returns a finding for each problem of the server named `subject`. If its health could not be read without an admin
-/// account, returns one finding that says so.
 pub(super) fn findings_from_health(subject: &str, health: &Health) -> Vec<Finding> {
     if *health == Health::NeedsAccount {
         return vec![finding(
@@ -39,8 +37,7 @@ pub(super) fn finding_from_problem(subject: &str, problem: &Problem) -> Finding 
     )
 }
 
-/// The advice shown to the operator below the problem's description. It must hold however the servers are deployed. A
-/// "set" is a broker set: a master and its slaves.
+/// The advice must hold however the servers are deployed.
 fn remedy(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",

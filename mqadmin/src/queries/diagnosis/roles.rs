@@ -1,7 +1,4 @@
-//! Part of the cluster diagnosis: finds problems of name servers and filter servers.
-//!
-//! These servers run either as separate processes, or together with a broker in a *node* (a `minimq node` process).
-//! Nodes are diagnosed elsewhere, so a problem that is already reported for a node is skipped here.
+//! Finds problems of name servers and filter servers. A problem that is already reported for their node is skipped.
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{ClusterState, Elections, Layout, NameServer};

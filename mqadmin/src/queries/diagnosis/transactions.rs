@@ -1,5 +1,5 @@
-//! Part of the cluster diagnosis: finds stuck transactions. A broker resolves an open transaction by asking a producer
-//! of its group whether to commit or roll back, which is impossible while no such producer is connected.
+//! Finds stuck transactions. A broker resolves an open transaction by asking a producer of its group whether to commit
+//! or roll back, which is impossible while no such producer is connected.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,8 @@ use minimq_protocol::header::UNASKED_TRANSACTIONS;
 
 use super::{Finding, Severity, finding};
 
-/// Adds a warning for each producer group that `broker` cannot ask. The broker's runtime `stats` have one entry for
-/// each such group: the key is the prefix `UNASKED_TRANSACTIONS` plus the group name, and the value is the number of
-/// transactions.
+/// `stats` has an entry for each producer group that `broker` cannot ask: the key is `UNASKED_TRANSACTIONS` plus the
+/// group's name, and the value is the number of transactions.
 pub(super) fn examine(broker: &str, stats: &BTreeMap<String, String>, findings: &mut Vec<Finding>) {
     for (key, open_count) in stats {
         if let Some(group) = key.strip_prefix(UNASKED_TRANSACTIONS) {

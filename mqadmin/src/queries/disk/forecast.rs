@@ -8,8 +8,7 @@ use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// The timeout for a broker's runtime stats. It is short, so that a hung broker does not delay the topic list that
-/// shows the forecasts.
+/// Short, so that a hung broker does not delay the topic list that shows the forecasts.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
@@ -84,7 +83,7 @@ pub(crate) struct SetForecast {
     pub(crate) forecast: Forecast,
 }
 
-/// For each broker set (a master and its slaves), the forecast of the member with the least free space.
+/// For each broker set, the forecast of the member with the least free space.
 pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
     let members = cx.list_brokers(None).await.unwrap_or_default();
     let answers = cx

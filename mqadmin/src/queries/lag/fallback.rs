@@ -12,7 +12,6 @@ use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport};
 
 use crate::connection::context::Context;
 
-/// Builds the lag report of the broker at `addr`, for the groups and topics that `query` selects.
 pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result<LagReport, Error> {
     let mut group_configs = cx.admin.groups(addr).await?.subscription_group_table;
     group_configs.retain(|group, _| {

@@ -35,7 +35,7 @@ pub(crate) struct Lag {
     /// Messages that members fetch per second.
     pub(crate) delivery_rate: f64,
     pub(crate) queues: usize,
-    /// Whether a server-side filter, deployed by an operator, may yet drop some of the waiting messages.
+    /// Whether a deployed filter may yet drop some of the waiting messages.
     pub(crate) has_deployed_filter: bool,
     /// Messages per second by which `waiting` grows.
     growth_rate: f64,
