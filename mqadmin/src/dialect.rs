@@ -1,10 +1,9 @@
-//! Translates output into plain words for a person at a terminal ("plain mode"). Commands declare their tables as
-//! scripts expect them, mostly with the headings and codes of RocketMQ's `mqadmin`: `#Diff`, for example, becomes
-//! `Lag`.
+//! Translates output into plain words for a person at a terminal. Commands declare their tables as scripts expect them,
+//! mostly with the headings and codes of RocketMQ's `mqadmin`: `#Diff`, for example, becomes `Lag`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether plain mode is on. Global, like the standard output that it applies to.
+/// Global, like the standard output that it applies to.
 static IS_PLAIN: AtomicBool = AtomicBool::new(false);
 
 /// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
@@ -63,8 +62,6 @@ pub(crate) fn set_plain(is_plain: bool) {
     IS_PLAIN.store(is_plain, Ordering::Relaxed);
 }
 
-/// Whether plain mode is on: the output goes to a terminal, and the command was not typed in RocketMQ's style, as
-/// `topicList` is.
 pub(crate) fn is_plain_mode() -> bool {
     IS_PLAIN.load(Ordering::Relaxed)
 }
@@ -79,7 +76,7 @@ pub(crate) fn heading(declared: &str) -> &str {
 /// Translates the code in a cell. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
-        // `#Standing` is a broker's membership in the catalog (the cluster-wide settings).
+        // `#Standing` is a broker's membership in the catalog.
         ("#Standing", "member") => "follows it",
         ("#Standing", "noCatalog") => "has none",
         ("#Standing", "catchingUp") => "catching up",

@@ -4,7 +4,8 @@
 //! `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read `syntax/command.rs`,
 //! `connection/context.rs` and `commands/nouns/topic.rs`.
 //!
-//! Commands come in two styles: noun and verb (`topic create`), or a single word as in RocketMQ (`updateTopic`).
+//! Commands come in two styles: noun and verb (`topic create`), or *flat*, a single word as in RocketMQ
+//! (`updateTopic`).
 //!
 //! Each module imports only those below it in this table:
 //!
@@ -12,7 +13,7 @@
 //! |---|---|
 //! | `cli` | finds and runs the command, and prints help |
 //! | `console` | the web console |
-//! | `commands` | noun-verb commands (`nouns`), and single-word ones (`rocketmq`, and our additions in `minimq`) |
+//! | `commands` | noun-verb commands (`nouns`), and flat ones (`rocketmq`, and our additions in `minimq`) |
 //! | `syntax` | the declaration of a command, and its parser |
 //! | `operations` | the changes to a cluster that commands and the console share |
 //! | `queries` | the read-only queries that commands and the console share |
@@ -21,6 +22,31 @@
 //! | `output` | reports, tables and formatting |
 //! | `failure` | errors, their wording and their exit statuses |
 //! | `dialect` | the plain words that replace RocketMQ's terms on a terminal |
+//!
+//! # Terms
+//!
+//! - *Plain mode* replaces RocketMQ's headings and codes by plain words. It applies if text goes to a terminal, and the
+//!   command was not typed by its RocketMQ name. All other output is what scripts parse.
+//! - A *saved context* is a named profile of name servers, account and TLS settings. It is unrelated to `Context`, in
+//!   which a command runs.
+//! - A command's *target* is the broker or cluster that `-b` or `-c` selects.
+//! - A set that a command needs but cannot use is recorded as *unreached*. The command reports it and exits with
+//!   status 4, for an incomplete result.
+//! - The *proposer* is the master through which a change of the catalog is made. It validates the change, and proposes
+//!   it to the name servers.
+//! - A set is *active* if it takes new topics, and *retired* once it is removed from the cluster.
+//! - Each set has its own *copy* of the settings of a topic or group. A *patch* changes only the given settings, while
+//!   a full update resets the others to their defaults.
+//! - *Attributes* are the free-form settings of a topic, group or account. A request sets one with `+key=value`, and
+//!   removes one with `-key`.
+//! - A topic's *order configuration*, such as `broker-a:4;broker-b:4`, is the fixed list of queues to which producers
+//!   map its keys. The name servers store it.
+//! - A *risk* is a harmful effect of a change that brokers accept: it loses messages, breaks their order, or does not
+//!   work as written.
+//! - A filter is *deployed* to the brokers as the next version of a name. An *attachment* applies it, or a `--where`
+//!   expression, to one group and topic.
+//! - A dead letter is *handled* once it has been replayed or discarded.
+//! - A *finding* is a problem that the diagnosis reports, with its reason and remedy.
 #![forbid(unsafe_code)]
 // All output must go through `output::report`, which escapes user-supplied text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -8,7 +8,6 @@ use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 use minimq_protocol::internal::standby::FENCED;
 
-/// The specific reason for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     ConnectionClosed,
@@ -31,7 +30,7 @@ pub(crate) enum Cause {
     UnknownKey,
     WrongQueue,
     Missing(Item),
-    /// A broker cannot read its archive (tiered storage).
+    /// A broker cannot read its archive.
     ArchiveUnreadable,
     /// The site is fenced. The remark names the remedy.
     Fenced,
@@ -131,7 +130,6 @@ impl Item {
     }
 }
 
-/// Whether access control has refused the request.
 pub(crate) fn is_denied(error: &Error) -> bool {
     matches!(
         error.kind(),

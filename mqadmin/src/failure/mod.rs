@@ -1,8 +1,7 @@
 //! The error type of `mqadmin` commands, with each error's exit status, its text and advice for the user.
 //!
-//! Error texts have two styles. *Terminal style* uses plain words for a person. It applies if the output goes to a
-//! terminal and the command was not called by its RocketMQ name. Otherwise texts keep the phrases and codes that
-//! scripts for RocketMQ's `mqadmin` look for.
+//! In plain mode, error texts use plain words. Otherwise they keep the phrases and codes that scripts for RocketMQ's
+//! `mqadmin` look for.
 
 pub(crate) mod cause;
 pub(crate) mod wording;
@@ -31,7 +30,6 @@ pub(crate) enum FailureKind {
     NotFound = 5,
 }
 
-/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The options contradict each other.
@@ -49,10 +47,9 @@ pub(crate) enum Failure {
         "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {known}"
     )]
     UnknownCluster { cluster: String, known: String },
-    /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The requested item was not found, but may exist at a broker set (a master and its slaves) that was not reached.
+    /// The requested item was not found, but may exist at a broker set that was not reached.
     #[error("{0} (not all broker sets could be asked)")]
     NotFoundSoFar(String),
     /// There is no broker to ask.
@@ -61,18 +58,14 @@ pub(crate) enum Failure {
     /// The operation was rejected, for example because a file or value failed validation.
     #[error("{0}")]
     Refused(String),
-    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] Error),
-    /// A request about the catalog, the cluster-wide store of settings, failed.
     #[error(transparent)]
     Catalog(#[from] Refusal),
     /// A file or the terminal failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
         what: String,
-        /// The system's reason.
         source: std::io::Error,
     },
     /// The user did not confirm.
@@ -102,8 +95,7 @@ impl Failure {
         }
     }
 
-    /// Turns "not found" into `NotFoundSoFar`. A command that has not reached all broker sets cannot know that an item
-    /// does not exist.
+    /// A command that has not reached all broker sets cannot know that an item does not exist.
     pub(crate) fn into_inconclusive(self) -> Self {
         match self {
             Self::NotFound(text) => Self::NotFoundSoFar(text),
@@ -151,18 +143,15 @@ impl Failure {
         }
     }
 
-    /// Whether no server was reached.
     pub(crate) fn is_unanswered(&self) -> bool {
         self.kind() == FailureKind::Unreached
     }
 
-    /// Whether access control has refused a request.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self, Self::Client(error) if is_denied(error))
             || matches!(self, Self::Catalog(refusal) if refusal.reason == Reason::Denied)
     }
 
-    /// What the user can try, if there is a suggestion.
     pub(crate) fn advice(&self) -> Option<&'static str> {
         match self {
             Self::Client(error) => advice(error),
@@ -178,7 +167,6 @@ impl Failure {
         }
     }
 
-    /// The error text, in the current style.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe_client_error(error),
@@ -205,7 +193,7 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// Formats a client error. Except in terminal style, appends its response code as RocketMQ's `mqadmin` does.
+/// Except in plain mode, appends the response code as RocketMQ's `mqadmin` does.
 fn describe_client_error(error: &Error) -> String {
     if dialect::is_plain_mode() {
         return wording::without_next_attempt(&wording::plain(error));
@@ -260,7 +248,6 @@ fn classify_client_error(error: &Error) -> FailureKind {
     }
 }
 
-/// What the user can try after a client error.
 fn advice(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::NameServers { .. } | Error::Call(_) if let Some(cause) = Cause::of(error) => {
@@ -336,7 +323,7 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
-        // In terminal style, the error text already contains the remedy.
+        // In plain mode, the error text already contains the remedy.
         Cause::AccessControlOff if dialect::is_plain_mode() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"

@@ -7,12 +7,10 @@ use minimq_protocol::name::ClientNameError;
 
 use super::cause::{AccessProblem, without_exception};
 
-/// The message for a cluster in which user authentication is disabled.
 pub(crate) const USERS_OFF: &str =
     "Users are off. `minimq node --key` has them; for separate roles, see docs/operate/secure.md.";
 const NAME_HINT: &str = "Use letters, digits, - and _.";
 
-/// The message that the user sees for `error`.
 pub(crate) fn plain(error: &Error) -> String {
     match error {
         Error::SendFailed { source, .. } => plain(source),
@@ -31,9 +29,7 @@ pub(crate) fn plain(error: &Error) -> String {
     }
 }
 
-/// Rewords `remark`, the error text with which the server at `addr` refused a request.
 fn reword_refusal(addr: &str, remark: &str) -> String {
-    // Strip the Java exception name and the fixed prefix of errors about users.
     let reason = without_exception(remark).trim_start_matches(USER_REMARK);
     match AccessProblem::of(reason) {
         Some(AccessProblem::UsersOff) => USERS_OFF.to_owned(),

@@ -1,5 +1,4 @@
-//! The command-line options that every `mqadmin` command accepts. A *context* is a saved connection profile: name
-//! servers, account and TLS settings.
+//! The command-line options that every `mqadmin` command accepts.
 
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use super::values::{WrongValue, in_seconds, within};
 use crate::failure::Failure;
 use crate::output::report::OutputFormat;
 
-/// Upper limit of `--timeout`, in seconds.
 const MAX_TIMEOUT_S: f64 = 3600.0;
 const MAX_PARALLEL: usize = 1024;
 
@@ -65,9 +63,8 @@ pub(crate) struct CommonArgs {
 }
 
 impl CommonArgs {
-    /// Loads the saved context (name servers, account and TLS settings) that `--context` names, or else the current
-    /// one. The current context is ignored if name servers are given explicitly, so that its credentials never go to
-    /// another cluster.
+    /// Loads the saved context that `--context` names, or else the current one. The current context is ignored if name
+    /// servers are given explicitly, so that its credentials never go to another cluster.
     pub(crate) fn load_context(&mut self) -> Result<(), Failure> {
         if let Some(name) = &self.context {
             self.saved = Some(ContextFolder::of_user()?.read(name)?);

@@ -7,7 +7,6 @@ use minimq_common::internal::escape_line;
 use super::common_args::CommonArgs;
 use crate::failure::Failure;
 
-/// Whether to prompt: only on a terminal, and not with `--yes` or `--dry-run`.
 pub(crate) fn should_ask(args: &CommonArgs) -> bool {
     !args.yes && !args.dry_run && std::io::stdin().is_terminal()
 }

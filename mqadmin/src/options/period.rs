@@ -1,7 +1,4 @@
-//! The command-line options that select messages by the time at which they were stored. `Period` is `--begin` and
-//! `--end`. `RocketMqPeriod` has the same options under the names used by Apache RocketMQ's `mqadmin` (the "stock
-//! tool"). Each option is parsed as a `Moment`, an absolute or relative time, and both structs convert to a
-//! `TimeRange`.
+//! The options that select messages by the time at which they were stored.
 
 use clap::Args;
 
@@ -23,10 +20,9 @@ impl TimeRange {
         }
     }
 
-    /// Fails if the range ends before it begins. The option names are for the error message.
     fn check_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
         match (self.begin_ms, self.end_ms) {
-            // The end precedes the begin. Negative ends are exempt, because -1 means "no end" in RocketMQ's `mqadmin`.
+            // Negative ends are exempt, because -1 means "no end" in RocketMQ's `mqadmin`.
             (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
                 "{begin_option} is after {end_option}, so no message can match"
             ))),

@@ -1,5 +1,4 @@
-//! Saved contexts: named connection settings for a cluster (name servers, account and TLS). Each is a JSON file in the
-//! user's configuration folder that only its owner can read.
+//! Each saved context is a JSON file in the user's configuration folder that only its owner can read.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};

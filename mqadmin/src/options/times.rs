@@ -14,7 +14,6 @@ pub(crate) const LATEST: i64 = -1;
 /// seconds, or a date such as 20261228.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 
-/// The value of an option that is a time.
 #[derive(Clone)]
 pub(crate) struct Moment {
     /// Milliseconds since 1970.

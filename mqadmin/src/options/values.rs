@@ -11,7 +11,6 @@ use clap::ValueEnum;
 use super::times;
 use crate::failure::Failure;
 
-/// Upper limit of a duration that `seconds` accepts.
 const MAX_SECONDS: f64 = 86_400.0;
 
 /// What is wrong with a value. The text continues a sentence that begins with the option's name:
@@ -112,7 +111,6 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     )))
 }
 
-/// A parser for whole numbers in `range`.
 pub(crate) fn within<T: FromStr + PartialOrd + Display + Clone>(
     range: RangeInclusive<T>,
 ) -> impl Fn(&str) -> Result<T, WrongValue> + Clone {
@@ -146,7 +144,6 @@ pub(crate) fn rounds(text: &str) -> Result<u64, WrongValue> {
     within(1..=u64::from(u32::MAX))(text)
 }
 
-/// Parses one of the words in `choices` into its value.
 pub(crate) fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, WrongValue> {
     let text = text.trim();
     let found = choices.iter().find(|(word, _)| *word == text);

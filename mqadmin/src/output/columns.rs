@@ -11,7 +11,6 @@ pub(crate) type Column<T> = (&'static str, &'static str, fn(&T) -> Cell);
 /// Heading of a column that is only in text, and the function that returns the cell of a row.
 pub(crate) type TextColumn<T> = (&'static str, fn(&T) -> Cell);
 
-/// The value of a row in a column.
 pub(crate) struct Cell {
     json: Value,
     text: Option<String>,

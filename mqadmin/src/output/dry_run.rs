@@ -12,7 +12,6 @@ use super::report::Report;
 /// Maximum number of characters of a request body in text output.
 const MAX_BODY_CHARS: usize = 200;
 
-/// The requests that would have been sent.
 pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
     let mut planned = admin.planned();
     // The same request goes to several servers concurrently, and is recorded in random order. Sort each such run by
@@ -40,7 +39,6 @@ pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[St
         .columns(
             &planned,
             &[
-                // Each column is (text heading, JSON key, cell). Without a heading, it appears only in JSON.
                 ("#Addr", "addr", |request| plain_cell(&*request.addr)),
                 ("#Code", "code", |request| plain_cell(request.code)),
                 ("#Request", "name", |request| plain_cell(name(request.code))),
@@ -87,7 +85,6 @@ fn fields_and_body_text(request: &PlannedRequest) -> String {
     parts.join(" ")
 }
 
-/// Hides secrets.
 pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
     match key {
         "secretKey" | "tls.server.keyPassword" => "***",

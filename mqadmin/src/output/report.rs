@@ -1,10 +1,7 @@
 //! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, and what could not be
 //! done. All output passes through here, where the control characters in users' text are escaped.
 //!
-//! A command builds a `Report` with both the text and the JSON, and `to_string_in` renders one of them. Text has two
-//! styles. The default is that of RocketMQ's `mqadmin`, which scripts parse. *Plain mode* translates its headings and
-//! codes into plain words. It applies if the output goes to a terminal, and the command was not typed in RocketMQ's
-//! style, as `topicList` is.
+//! A command builds a `Report` with both the text and the JSON, and `to_string_in` renders one of them.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -21,14 +18,11 @@ const DEFAULT_WIDTH: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum OutputFormat {
-    /// For people.
     #[default]
     Text,
-    /// For scripts.
     Json,
 }
 
-/// A part of the text.
 #[derive(Debug)]
 enum Block {
     Line(Option<Colour>, String),
@@ -41,7 +35,6 @@ enum Block {
     },
 }
 
-/// The result of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     blocks: Vec<Block>,
@@ -54,7 +47,6 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// A report with this JSON value.
     pub(crate) fn new(json: Value) -> Self {
         Self {
             json,
@@ -85,7 +77,6 @@ impl Report {
         &self.json
     }
 
-    /// Adds a field to a JSON object.
     pub(crate) fn with_field(mut self, name: &str, value: Value) -> Self {
         if let Some(fields) = self.json.as_object_mut() {
             fields.insert(name.to_owned(), value);
@@ -115,7 +106,6 @@ impl Report {
             .with_warnings(part.warnings)
     }
 
-    /// Removes the text.
     pub(crate) fn without_text(mut self) -> Self {
         self.blocks.clear();
         self
@@ -264,7 +254,6 @@ impl Report {
     }
 }
 
-/// Colours are used on a terminal, unless the user has set NO_COLOR.
 fn is_coloured() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
@@ -275,7 +264,6 @@ pub(crate) fn warn(line: &str) {
     eprintln!("{}", escape_line(line));
 }
 
-/// Prints one line to standard output.
 pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{}\n", escape_line(line)))
 }

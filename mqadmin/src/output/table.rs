@@ -34,20 +34,17 @@ impl Colour {
         }
     }
 
-    /// The text in this colour.
     pub(crate) fn paint(self, text: &str) -> String {
         format!("\x1b[{}m{text}\x1b[0m", self.code())
     }
 }
 
-/// A row of a table.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Row {
     pub(crate) cells: Vec<String>,
     pub(crate) colour: Option<Colour>,
 }
 
-/// The width of the widest cell of each column.
 fn widths(headings: &[&str], rows: &[Row]) -> Vec<usize> {
     let width_of = |(index, heading): (usize, &&str)| {
         let cells = rows.iter().filter_map(|row| row.cells.get(index));
@@ -61,7 +58,6 @@ fn total_width(widths: &[usize]) -> usize {
     widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
 }
 
-/// Removes the `optional` columns one by one until the table fits.
 fn drop_optional_columns(
     headings: &mut Vec<&str>,
     rows: &mut [Row],
@@ -108,7 +104,6 @@ fn truncate(cell: &mut String, max_width: usize) {
     }
 }
 
-/// Appends a table with headings. Each column is as wide as its widest cell.
 pub(crate) fn append(out: &mut String, headings: &[&str], rows: &[Row], coloured: bool) {
     let widths = widths(headings, rows);
     append_line(out, headings, &widths, coloured.then_some(Colour::Bold));
@@ -138,8 +133,7 @@ fn append_line(
     out.push('\n');
 }
 
-/// Appends a table for people: RocketMQ's headings and codes are translated into plain words, and the table is fitted
-/// to `width`. A truncated cell is repeated in full below its row.
+/// Appends a table in plain mode, fitted to `width`. A truncated cell is repeated in full below its row.
 pub(crate) fn append_translated(
     out: &mut String,
     declared_headings: &[&str],

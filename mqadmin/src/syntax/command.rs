@@ -21,7 +21,6 @@ pub(crate) const UNEXPECTED_ARGS: &str = "surplus";
 pub(crate) type Outcome = Result<Report, Failure>;
 pub(crate) type CommandFuture<'c> = Pin<Box<dyn Future<Output = Outcome> + 'c>>;
 
-/// The static definition of a command.
 pub(crate) struct CommandSpec {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
