@@ -1,7 +1,6 @@
-//! [`Cluster`]: a whole cluster that runs in this process, on its own threads, for development and tests. Each of its
-//! servers (name server, broker, filter server, proxy) is called a *role*. A *broker key* is a configuration setting as
-//! in `broker.conf`. The optional *catalog* is a cluster-wide store of topics, groups and other metadata at the name
-//! servers.
+//! A whole cluster that runs in this process, on its own threads, for development and tests.
+//!
+//! In [`ClusterBuilder`], `brokers` is the number of masters, and `replicas` counts a master together with its slaves.
 
 mod broker_keys;
 mod catalog;
@@ -108,7 +107,6 @@ impl ClusterBuilder {
         self
     }
 
-    /// Whether the name servers elect the masters.
     fn elects_masters(&self) -> bool {
         self.name_servers > 1 && self.replicas > 1
     }
@@ -338,7 +336,6 @@ impl Cluster {
         let _ = self.stop_checked().await;
     }
 
-    /// As [`Cluster::stop`], but fails if the stop was not clean.
     pub(crate) async fn stop_checked(mut self) -> Result<(), String> {
         self.commands = None;
         let Some(thread) = self.thread.take() else {

@@ -1,8 +1,5 @@
 //! The program `minimq`. By default it starts a whole cluster in one process. Its subcommands run a production node, a
 //! demo, a readiness probe or `mqadmin`.
-//!
-//! In the options, a *broker key* is a configuration setting as in `broker.conf`. The *catalog* is a cluster-wide store
-//! of topics, groups and other metadata. *Classic clients* use RocketMQ's remoting protocol rather than gRPC.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -281,7 +278,7 @@ pub(crate) fn log_config(level: &str) -> Result<LogConfig, String> {
     })
 }
 
-/// Runs a demonstration. Returns whether every step succeeded.
+/// Returns whether every step succeeded.
 fn run_demo(what: Option<Demo>) -> Result<bool, String> {
     // The demo reports its own errors, so warnings are not logged.
     let _logging =
@@ -304,8 +301,6 @@ fn run_demo(what: Option<Demo>) -> Result<bool, String> {
     })
 }
 
-/// Starts the cluster, applies the file of `--apply`, starts the console, prints the addresses, and runs until a signal
-/// comes.
 fn start(options: &Options) -> Result<(), String> {
     let started = Instant::now();
     let builder = cluster_builder(options)?;

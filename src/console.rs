@@ -1,11 +1,10 @@
-//! Starts the web console (the admin UI) in the same process as the servers that the `minimq` program runs.
+//! Starts the web console in the process of `minimq`.
 
 use std::net::SocketAddr;
 
 use minimq_mqadmin::Console;
 
-/// Starts the console on `bind`. `tls_settings` are (key, value) pairs of configuration. Returns `None` if the Cargo
-/// feature `console` is off, or, after printing a warning, if the console fails to start.
+/// Returns `None` if the Cargo feature `console` is off, or, after printing a warning, if the console fails to start.
 pub(crate) fn start_console(
     name_server: &str,
     bind: SocketAddr,

@@ -1,6 +1,5 @@
-//! Creates and checks the data folder of `minimq` (a whole cluster in one process) or `minimq node` (one machine of a
-//! larger cluster). A folder is *claimed* by writing a marker file into it. An unclaimed folder with unrelated files is
-//! refused.
+//! Creates and checks the data folder of `minimq` or `minimq node`. A folder is *claimed* by writing a marker file into
+//! it. An unclaimed folder with unrelated files is refused.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +8,6 @@ use minimq_common::temporary::TemporaryFolder;
 
 /// A cluster does not start with less free space than this, bytes.
 const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;
-/// Name of the file that marks a folder as a cluster's.
 const MARKER_FILE: &str = "minimq-data";
 /// A new file system has this folder.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -51,7 +49,6 @@ pub enum DataError {
     },
 }
 
-/// The data folder of a running cluster.
 #[derive(Debug)]
 pub(crate) struct DataFolder {
     path: PathBuf,
@@ -119,8 +116,6 @@ impl DataFolder {
     }
 }
 
-/// Writes the marker file if it is missing. Fails if an unclaimed folder contains anything but `lost+found` and the
-/// store `broker_name`.
 fn claim(path: &Path, broker_name: &str) -> Result<(), DataError> {
     let marker = path.join(MARKER_FILE);
     if marker.exists() {

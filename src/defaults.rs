@@ -1,4 +1,4 @@
-//! Defaults shared by `minimq` (a whole cluster in one process) and `minimq node` (one member of a cluster).
+//! Defaults shared by `minimq` and `minimq node`.
 
 use std::time::Duration;
 

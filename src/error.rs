@@ -16,8 +16,7 @@ pub enum ClusterError {
     /// A configuration key or value is invalid.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// A name server did not start, or the [catalog](crate::ClusterBuilder::catalog) (the cluster-wide metadata on the
-    /// name servers) could not be set up.
+    /// A name server did not start, or the [catalog](crate::ClusterBuilder::catalog) could not be set up.
     #[error("the name server does not start: {0}")]
     NameServer(#[from] minimq_namesrv::StartError),
     /// A broker did not start.

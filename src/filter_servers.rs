@@ -1,11 +1,10 @@
-//! Starts the filter servers of an in-process cluster. A filter server runs consumers' message filters for one broker.
+//! Starts filter servers in this process.
 //!
 //! The module `role` has two versions with the same interface: the real one with the Cargo feature `filters`, and
-//! otherwise a stub whose `start` always fails. `Running` is the handle of a started server.
+//! otherwise a stub whose `start` always fails.
 
 pub(crate) use role::{Running, start};
 
-/// Default number of filter servers for each broker: 1 with the feature `filters`, otherwise 0.
 pub(crate) const DEFAULT_COUNT: u8 = cfg!(feature = "filters") as u8;
 
 #[cfg(feature = "filters")]
@@ -19,8 +18,7 @@ mod role {
 
     pub(crate) use minimq_filtersrv::Running;
 
-    /// Starts a filter server for `broker`. Port 0 selects a free port. `advertised_host` is where clients are told to
-    /// connect. `settings` are (key, value) pairs that override the configuration.
+    /// Port 0 selects a free port. `settings` override the configuration.
     pub(crate) fn start<'s>(
         (listen, metrics_port): (SocketAddr, u16),
         broker: SocketAddr,

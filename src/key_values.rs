@@ -1,6 +1,5 @@
 //! Configuration settings as key-value pairs, the form in which `minimq` passes them to the servers that it starts.
 
-/// Keys with their values.
 pub(crate) type Settings = Vec<(String, String)>;
 
 pub(crate) fn setting(key: &str, value: impl ToString) -> (String, String) {

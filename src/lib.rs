@@ -1,5 +1,7 @@
-//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers, proxy) for development, and for tests of programs that use
-//! mini-MQ.
+//! mini-MQ in one process: a whole cluster (name server, brokers, filter servers, proxy) for development, and for tests
+//! of programs that use mini-MQ.
+//!
+//! Each server of a cluster is called a *role*. A *broker key* is a configuration setting, as in `broker.conf`.
 //!
 //! ```no_run
 //! # async fn test() -> Result<(), minimq::ClusterError> {

@@ -1,5 +1,4 @@
-//! Starts the name servers of an embedded cluster (a whole cluster in one process) or of a `minimq node` (one machine's
-//! servers in one process). Several name servers form a Raft group, which elects the brokers' masters.
+//! Starts the name servers of an embedded cluster or of a node.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,10 +24,9 @@ const RAFT_FOLDER: &str = "controller";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) settings: Settings,
-    /// Whether to store a catalog (the cluster-wide settings), for which even a single name server needs a Raft log.
+    /// Even a single name server needs a Raft log for a catalog.
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
-    /// Set if the name server runs inside a `minimq node`.
     pub(crate) node: Option<InNode>,
     /// A description of the cluster's machines, which the name server reports to admin tools.
     pub(crate) deployment: Option<Deployment>,
@@ -60,7 +58,6 @@ pub(crate) fn count_raft_members(folder: &Path) -> usize {
         .count()
 }
 
-/// Starts `count` name servers with their files below `folder`.
 pub(crate) fn start(
     count: usize,
     (host, ports): (IpAddr, Ports),
@@ -98,7 +95,6 @@ pub(crate) fn start(
     })
 }
 
-/// Starts the name server that listens on `addresses[index]`.
 pub(crate) fn start_one(
     index: usize,
     addresses: &[SocketAddr],
@@ -121,7 +117,6 @@ pub(crate) fn start_one(
     )
 }
 
-/// Starts one name server of a group, with its files in `own_folder`.
 pub(crate) fn start_member(
     group: &Group,
     (listen, metrics_port): (SocketAddr, u16),

@@ -1,5 +1,5 @@
-//! Assigns ports to the servers that run together on one machine: in a cluster embedded in one process, or under the
-//! command `minimq node`. An `index` counts the servers of one kind from 0, and port 0 lets the system choose.
+//! Assigns ports to the roles of an embedded cluster or of a node. An `index` counts the servers of one kind from 0,
+//! and port 0 lets the system choose.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -14,7 +14,6 @@ const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 /// Prints each server's answer, and returns whether all are ready. Ports where nothing listens are skipped, so one
 /// command fits every kind of server.
 pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
-    // `None` until some server has answered.
     let mut ready = None;
     for &port in ports {
         let answer = match query_readiness(port) {

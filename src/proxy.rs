@@ -38,8 +38,6 @@ mod role {
         },
     });
 
-    /// What the enclosing program offers the proxy: a way to release memory, and direct connections to the brokers in
-    /// this process.
     pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
             release_free_memory: Some(minimq_store::internal::release_free_memory),
@@ -61,7 +59,7 @@ mod role {
         let broker_config = broker.to_arc();
         // The proxy's file may repeat broker settings, such as `authenticationEnabled`. They are not the proxy's to
         // apply: the broker authenticates the proxy's clients. Drop those that the broker already has with the same
-        // value. `show` visits each broker key.
+        // value.
         broker_config.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {

@@ -22,7 +22,6 @@ use minimq_protocol::acl_signature::SigningKey;
 
 use crate::key_values::{Settings, setting};
 
-/// The security settings derived from the broker configuration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security {
     /// The `tls.*` keys that were set explicitly. All servers must use the same values.
@@ -53,9 +52,9 @@ impl Security {
         security
     }
 
-    /// Called if the name servers store the cluster-wide metadata, which includes passwords. They must then have access
-    /// control whenever the brokers do, so this enables it, or fails if it cannot. Returns the name servers' settings
-    /// for ACL 2.0 users, or `None` if users are disabled.
+    /// Called if the name servers keep a catalog, which includes passwords. They must then have access control whenever
+    /// the brokers do, so this enables it, or fails if it cannot. Returns the name servers' settings for ACL 2.0 users,
+    /// or `None` if users are disabled.
     pub(crate) fn protect_name_servers(
         &mut self,
         first_broker: &BrokerConfig,
@@ -74,7 +73,6 @@ impl Security {
         Ok(name_server_user_settings(first_broker))
     }
 
-    /// A warning if the brokers have access control but the name servers do not.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         (self.has_access_control && self.name_server_settings.is_empty()).then_some(
             "access control does not cover the name servers, so anyone who reaches them can change routes. To close them, set \
@@ -83,13 +81,12 @@ impl Security {
     }
 }
 
-/// The keys for which `is_selected` is true and that were set explicitly, with their values.
+/// The selected keys that were set explicitly, with their values.
 pub(crate) fn explicit_settings(
     config: &Config<BrokerConfig>,
     is_selected: impl Fn(&str) -> bool,
 ) -> Settings {
     let mut given = Settings::new();
-    // `show` visits each key with its value.
     config.get().show(&mut |key, value| {
         if is_selected(key.name) && config.origin(key.name) != Origin::Default {
             given.push(setting(key.name, value.unwrap_or_default()));

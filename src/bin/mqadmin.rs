@@ -1,5 +1,4 @@
-//! Entry point of `mqadmin`, the command-line tool that administers a cluster. The crate `minimq_mqadmin` implements
-//! it.
+//! The program `mqadmin`, which the crate `minimq_mqadmin` implements.
 
 mod allocator;
 

@@ -1,5 +1,4 @@
-//! The entry point of `mqfiltersrv`, the filter server: a process beside a broker that runs consumers' WebAssembly
-//! message filters.
+//! The filter server program.
 #![forbid(unsafe_code)]
 
 mod allocator;

@@ -1,4 +1,4 @@
-//! Entry point of `mqproxy`, the proxy that serves RocketMQ's gRPC clients and forwards their calls to the brokers.
+//! The proxy program.
 #![forbid(unsafe_code)]
 
 mod allocator;

@@ -1,7 +1,5 @@
-//! Builds the configuration of each broker in a cluster that runs within one process. From lowest to highest
-//! precedence: the cluster's defaults (`presets`), the user's settings, and the `fixed` ones that the user cannot
-//! override. In `ClusterBuilder`, `brokers` is the number of masters, and `replicas` counts a master together with its
-//! slaves.
+//! Builds the configuration of each broker. From lowest to highest precedence: the cluster's defaults (`presets`), the
+//! user's settings, and the `fixed` ones that the user cannot override.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -18,7 +16,6 @@ use crate::error::ClusterError;
 use crate::key_values::{Settings, setting};
 use crate::ports::Ports;
 
-/// One of the cluster's brokers.
 pub(super) struct BrokerPlan<'a> {
     /// The cluster's data folder.
     pub(super) folder: &'a Path,
@@ -53,7 +50,6 @@ impl ClusterBuilder {
         }
     }
 
-    /// Loads one broker's configuration. `access` says whether loading may read or write files in the broker's store.
     pub(super) fn broker_config(
         &self,
         plan: &BrokerPlan<'_>,

@@ -1,5 +1,4 @@
-//! Sets up the catalog of an embedded cluster, one whose servers all run in this process. The catalog is the settings
-//! that all brokers share. The name servers store it, and a master that applies it is a *member*.
+//! Sets up the catalog of an embedded cluster. A master that applies it is a *member*.
 
 use std::time::Duration;
 
@@ -18,14 +17,13 @@ use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.
 const MARKER_FILE: &str = "has-catalog";
-/// Longer than the default of `catalogWaitMillis`, the time for which a starting broker waits for the catalog. A
-/// separate limit is needed because that wait can be configured to be endless.
+/// Longer than the default of `catalogWaitMillis`. A separate limit is needed because that wait can be configured to be
+/// endless.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a start gives the cluster a catalog. A data folder that has one always keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CatalogMode {
-    /// Use an existing catalog, but create none.
     IfPresent,
     /// A new data folder gets a catalog. If that is impossible, the start warns and goes on.
     InNewFolder,

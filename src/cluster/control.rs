@@ -1,4 +1,4 @@
-//! Stops and starts individual servers (*roles*) of a running embedded cluster.
+//! Stops and starts individual roles of a running cluster.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -73,7 +73,6 @@ enum Action {
     Restart,
 }
 
-/// What a [`Cluster`] asks of its thread.
 #[derive(Debug)]
 pub(super) struct RoleCommand {
     action: Action,
@@ -214,7 +213,6 @@ impl ClusterBuilder {
             let mut restart_requests = JoinSet::new();
             for (index, slot) in roles.brokers.iter().enumerate() {
                 if let Some(running) = slot.running() {
-                    // A broker requests its restart by cancelling this token.
                     let restart_requested = running.broker.start_again.clone();
                     restart_requests.spawn(async move {
                         restart_requested.cancelled().await;
@@ -339,7 +337,6 @@ impl ClusterBuilder {
             let error = StartError::Listen(minimq_remoting::cannot_listen(&address, &in_use));
             return Err(self.broker_start_error(index, error));
         }
-        // Wait until the broker has the cluster-wide settings, and so serves clients.
         wait_for_catch_up([&running]).await;
         roles.brokers[index].set_running(running);
         Ok(())

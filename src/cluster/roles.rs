@@ -1,6 +1,4 @@
-//! Starts and stops all servers (*roles*) of a cluster that runs within one process: name servers, brokers, filter
-//! servers and the proxy. Each is kept in a `Slot`, which remembers its addresses while it is stopped. In
-//! `ClusterBuilder`, `brokers` is the number of masters, and `replicas` counts a master together with its slaves.
+//! Starts and stops all roles of an embedded cluster.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -23,12 +21,9 @@ use crate::key_values::Settings;
 use crate::ports::internal_ip;
 use crate::{filter_servers, name_servers, proxy, security};
 
-/// How long a starting cluster waits for slaves to connect to their masters.
 const SLAVE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a starting cluster waits for slaves if the masters have to be elected first.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The running roles.
 pub(super) struct Roles {
     /// The address that clients use.
     host: IpAddr,
@@ -38,7 +33,6 @@ pub(super) struct Roles {
     /// Guards that let clients in this process, such as the web console, reach the name servers even if their
     /// advertised addresses are not reachable from here.
     name_server_ports: Vec<Arc<LocalServer>>,
-    /// Whether the name servers elect the masters.
     uses_elections: bool,
     /// Masters and slaves.
     pub(super) brokers: Vec<Slot<Running>>,
@@ -210,8 +204,7 @@ fn is_master(running: &Running) -> bool {
 }
 
 impl ClusterBuilder {
-    /// Starts the name servers, then the brokers with their filter servers, sets up the catalog (the cluster-wide
-    /// settings), and starts the proxy. Only a failure of the proxy is tolerated.
+    /// Only a failure of the proxy is tolerated.
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
         let listen = (self.host, self.ports);
         let name_servers =
@@ -287,7 +280,6 @@ impl ClusterBuilder {
         proxy::start(&broker_config, &roles.local_brokers, port.is_none())
     }
 
-    /// Starts a broker and the filter servers beside it.
     async fn add_broker(
         &self,
         folder: &Path,
@@ -313,7 +305,7 @@ impl ClusterBuilder {
         Ok(())
     }
 
-    /// Starts a broker. `port` is used only if its settings ask for any free port.
+    /// `port` is used only if its settings ask for any free port.
     pub(super) async fn start_broker(
         &self,
         folder: &Path,
@@ -341,7 +333,6 @@ impl ClusterBuilder {
         Ok(running)
     }
 
-    /// Starts a filter server beside the broker with this index.
     pub(super) fn start_filter_server(
         &self,
         broker: usize,

@@ -1,5 +1,4 @@
-//! `Slot` holds one server, such as a broker or a name server, of a cluster that runs inside this process. While the
-//! server is stopped, the slot keeps its ports bound, so that it can restart at the same addresses.
+//! Holds one role. While it is stopped, the slot keeps its ports bound, so that it can restart at the same addresses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,12 +11,10 @@ use tokio::net::TcpSocket;
 const MAX_RESERVE_ATTEMPTS: u32 = 100;
 const RESERVE_BACKOFF: Duration = Duration::from_millis(10);
 
-/// `R` is the handle of the running server, which is also called a *role*.
 pub(super) struct Slot<R> {
     running: Option<R>,
     address: SocketAddr,
     metrics_address: Option<SocketAddr>,
-    /// Sockets bound to the stopped server's ports, so that the operating system does not hand the ports to others.
     reserved: Vec<TcpSocket>,
 }
 
@@ -58,8 +55,7 @@ impl<R> Slot<R> {
             .then_some((self.address.port(), metrics_port))
     }
 
-    /// Stops the server with `stop` and reserves its ports. Returns the result of `stop`, or `None` if the server was
-    /// not running.
+    /// Returns the result of `stop`, or `None` if the server was not running.
     pub(super) async fn stop<T>(&mut self, stop: impl AsyncFnOnce(R) -> T) -> Option<T> {
         let stopped = stop(self.running.take()?).await;
         for address in [self.address].into_iter().chain(self.metrics_address) {

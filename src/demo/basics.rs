@@ -1,8 +1,4 @@
-//! The basic steps of `minimq demo`: create a topic, send, and inspect the route, consumer lag and statistics. Each
-//! step is a method of `Tour`, the running demo; it checks its result and returns a line to print.
-//!
-//! The consumer group `FILTERED_GROUP` reads through filter servers with the filter `EVERY_THIRD`, which keeps the
-//! messages whose `SequenceId` is a multiple of 3 above 10.
+//! The basic steps of `minimq demo`: create a topic, send, and inspect the route, consumer lag and statistics.
 
 use std::time::Duration;
 
@@ -91,7 +87,6 @@ impl Tour {
         ))
     }
 
-    /// How many messages of the topic the group has not consumed yet.
     async fn lag_of(&self, group: &str) -> Result<i64, String> {
         let stats = self.client.admin().consume_stats(group, Some(TOPIC)).await;
         let queues = stats.map_err(error_text)?.offset_table.into_values();
@@ -135,7 +130,6 @@ impl Tour {
         ))
     }
 
-    /// The stats of a group's filter at all filter servers.
     async fn filter_stats(&self, group: &str) -> Result<Vec<FilterStats>, String> {
         let admin = self.client.admin();
         let mut all = Vec::new();
@@ -179,7 +173,6 @@ impl Tour {
         ))
     }
 
-    /// Waits until the group's committed offsets reach the end of the topic.
     pub(super) async fn wait_for_zero_lag(
         &self,
         group: &str,

@@ -1,8 +1,4 @@
-//! The steps of `minimq demo` (the `Tour`) on delivery: ordering, deduplication, timers, delay levels and transactions.
-//! Each step checks its result and returns a line to print.
-//!
-//! `consumer_from_beginning` builds a consumer that reads a topic from its beginning. `Seen` is a shared list to which a handler adds
-//! what it gets, and on whose length a step can wait.
+//! The steps of `minimq demo` on delivery: ordering, deduplication, timers, delay levels and transactions.
 
 use std::time::{Duration, Instant};
 

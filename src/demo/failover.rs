@@ -87,7 +87,6 @@ impl Drop for Broker {
     }
 }
 
-/// The outcomes of the sends so far.
 #[derive(Default)]
 struct Sent {
     acknowledged: BTreeSet<String>,
@@ -95,7 +94,7 @@ struct Sent {
     next_number: usize,
 }
 
-/// Runs the demonstration. Returns whether no acknowledged message is missing.
+/// Returns whether no acknowledged message is missing.
 ///
 /// # Errors
 /// If the cluster does not start, or no new master is elected.
@@ -163,7 +162,6 @@ pub(crate) async fn run() -> Result<bool, String> {
         sent.failed - failed_before
     );
 
-    // Consume the topic and collect the bodies, until every acknowledged one has arrived.
     let consumer = consumer_from_beginning(&client, "demo-failover", TOPIC, Filter::all());
     let (consumer, seen) = start_recording(consumer, body).await?;
     let started = Instant::now();

@@ -1,9 +1,7 @@
-//! The steps of `minimq demo` on message filters: WebAssembly filters at the filter servers (uploaded by a consumer, or
-//! deployed by an administrator), and SQL filters at the broker.
+//! The steps of `minimq demo` on filters.
 //!
 //! An earlier step has sent `MESSAGES` messages to `TOPIC`, each with the properties `SequenceId` (0, 1, 2, …) and
-//! `price` (twice that number). Each step here consumes them through a filter, checks which ones arrive, and returns a
-//! line for the user.
+//! `price` (twice that number).
 
 use minimq_client::{Client, Filter};
 use minimq_protocol::body::FilterAttachment;
@@ -17,14 +15,12 @@ pub(super) const EVERY_THIRD: &str = include_str!("sequence_id.wat");
 const AFFORDABLE: &str = include_str!("price.wat");
 /// The module that keeps a `price` of at most its parameter `limit`.
 const LIMIT: &str = include_str!("limit.wat");
-/// The consumer group that uses `EVERY_THIRD`.
 pub(super) const FILTERED_GROUP: &str = "demo-every-third";
 
 fn every_third_ids() -> Vec<i64> {
     (12..i64::from(MESSAGES)).step_by(3).collect()
 }
 
-/// Checks that exactly the expected sequence ids were received.
 fn check_received(seen: &Seen<i64>, expected: &[i64]) -> Result<(), String> {
     check(seen.sorted() == expected, || {
         format!(

@@ -1,6 +1,5 @@
 //! `minimq demo`: a tour of the features on a temporary cluster. Each step does something, checks the result, describes
-//! it in one line, and shows in a second line how to do the same. The steps are in `basics` (topic to statistics),
-//! `filters`, and `delivery` (order, delay, transactions, duplicates).
+//! it in one line, and shows in a second line how to do the same.
 
 mod basics;
 mod delivery;
@@ -15,7 +14,6 @@ use minimq_client::{Client, Producer};
 
 use crate::cluster::Cluster;
 
-/// The topic of most steps.
 const TOPIC: &str = "Demo";
 /// The number of messages that the `send` step puts into `TOPIC`.
 const MESSAGES: u32 = 100;
@@ -25,7 +23,6 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Result of a step: a description, or what is wrong.
 type StepResult = Result<String, String>;
 
-/// What all steps work on.
 struct Tour {
     cluster: Cluster,
     client: Client,
@@ -41,7 +38,6 @@ impl Tour {
     }
 }
 
-/// Counts steps and prints them.
 #[derive(Debug, Default)]
 struct Report {
     steps: usize,
@@ -65,7 +61,7 @@ impl Report {
     }
 }
 
-/// Runs the tour. Returns whether every step succeeded.
+/// Returns whether every step succeeded.
 ///
 /// # Errors
 /// If the cluster does not start.
@@ -176,12 +172,10 @@ fn error_text(error: impl Display) -> String {
     error.to_string()
 }
 
-/// Fails with `message()` unless `condition` holds.
 fn check(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
     if condition { Ok(()) } else { Err(message()) }
 }
 
-/// Polls `attempt` until it returns a value, for at most `WAIT_TIMEOUT`.
 async fn poll_until<T>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Option<T>,

@@ -6,7 +6,7 @@ use minimq_client::{Client, Delivery, Filter, PushConsumer, PushConsumerBuilder,
 
 use super::{error_text, poll_until};
 
-/// A list that a consumer's handler appends to and a demo step reads. Clones share the list.
+/// Clones share the list.
 #[derive(Debug)]
 pub(super) struct Seen<T>(Arc<Mutex<Vec<T>>>);
 
@@ -46,14 +46,12 @@ impl<T: Clone + Ord> Seen<T> {
         all
     }
 
-    /// Waits until at least `count` values are recorded.
     pub(super) async fn wait(&self, count: usize) -> Result<(), String> {
         let waited = poll_until("", async || (self.len() >= count).then_some(())).await;
         waited.map_err(|_| format!("only {} of {count} messages came", self.len()))
     }
 }
 
-/// A consumer that reads a topic from its beginning.
 pub(super) fn consumer_from_beginning(
     client: &Client,
     group: &str,
@@ -64,7 +62,6 @@ pub(super) fn consumer_from_beginning(
     consumer.start_from(StartFrom::Beginning)
 }
 
-/// Starts a consumer that records `extract(message)` for each message.
 pub(super) async fn start_recording<T: Clone + Ord + Send + 'static>(
     consumer: PushConsumerBuilder,
     extract: impl Fn(&Delivery) -> T + Send + Sync + 'static,
@@ -82,7 +79,7 @@ pub(super) fn body(message: &Delivery) -> String {
     String::from_utf8_lossy(message.body()).into_owned()
 }
 
-/// The message's `SequenceId` property, with which the demo numbers its messages, or -1 if it is missing.
+/// -1 if the property is missing.
 pub(super) fn sequence_id(message: &Delivery) -> i64 {
     message
         .property("SequenceId")

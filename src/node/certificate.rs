@@ -1,8 +1,5 @@
-//! Writes the files that `minimq node` derives from the cluster's key file: the node's TLS certificate, the trusted
-//! CAs, and the accounts with which servers sign requests. Also renews the certificate.
-//!
-//! A `Generation` of the key is one CA with a server secret. One generation is active; during a key rotation a second
-//! one is accepted too.
+//! Writes the files that a node derives from the cluster key: its TLS certificate, the trusted CAs, and the accounts
+//! with which servers sign requests. Also renews the certificate.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -24,7 +21,7 @@ const MARGIN: Duration = DAY;
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Issues and renews this node's certificate. Does nothing if the cluster has no key file.
+/// Does nothing if the cluster has no key.
 pub(super) struct Certificate<'s> {
     settings: &'s Settings<'s>,
     issued_at: SystemTime,

@@ -1,6 +1,5 @@
-//! Adjusts how many replicas must store a message before it is acknowledged (`minInSyncReplicas`, here *copies*) after
-//! the `--peers` option of `minimq node` has changed. That option lists the machines of the broker set (a master and
-//! its slaves), and the target is a majority of them. The current number is persisted in the node's data folder.
+//! Adjusts the number of copies after `--peers` has changed. The target is a majority of the peers, and the current
+//! number is kept in the data folder.
 //!
 //! The number rises when enough brokers are in sync. It falls only after an administrator has removed the brokers that
 //! the list leaves out, because a shorter list alone may be a mistake.
@@ -40,8 +39,6 @@ impl<'s> CopiesAdjuster<'s> {
         member: &Membership,
     ) -> Result<(), Problem> {
         let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
-        // Continue only to raise the number (enough brokers are in sync) or to lower it (this broker is master or
-        // slave, and the unlisted brokers are removed).
         match folder.copies().cmp(&majority) {
             Ordering::Less if member.in_sync_count >= majority => {}
             Ordering::Greater if member.has_role => self.require_unlisted_members_removed().await?,
@@ -51,7 +48,6 @@ impl<'s> CopiesAdjuster<'s> {
         folder
             .set_copies(majority)
             .map_err(|why| Problem::new(Impact::NotReady, ProblemKind::Disk, why))?;
-        // Pass the new number on to the running broker.
         servers.apply_min_in_sync_replicas();
         Ok(())
     }

@@ -18,7 +18,6 @@ impl WriteError {
     }
 }
 
-/// Who may read a file.
 #[derive(Clone, Copy)]
 pub(super) enum Readers {
     Owner,

@@ -1,6 +1,5 @@
-//! The data folder of `minimq node`, which runs one machine's servers of a replicated cluster. The folder has the same
-//! layout as that of the single-process `minimq`, which can therefore be turned into a cluster's first node.
-//! `node.properties` records which node owns the folder.
+//! The data folder of a node. It has the same layout as that of `minimq`, which can therefore be turned into a
+//! cluster's first node. `node.properties` records which node owns the folder.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -37,11 +36,8 @@ pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
 /// The content of `node.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeRecord {
-    /// The `brokerName` of the node's broker set (a master and its slaves).
     set: String,
-    /// The node's index in `--peers`.
     slot: usize,
-    /// `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
     copies: usize,
 }
 
@@ -128,8 +124,6 @@ pub(super) struct NodeFolder {
 }
 
 impl NodeFolder {
-    /// Opens or creates the folder, checks that it belongs to this node, and creates the subfolders and files that a
-    /// first start needs.
     pub(super) fn open(options: &Options, topology: &NodeTopology) -> Result<Self, String> {
         if topology.set.is_empty() || topology.set.starts_with('.') || topology.set.contains('/') {
             return Err(format!(
@@ -222,7 +216,6 @@ impl NodeFolder {
         Some(self.path.join(ARCHIVE_FOLDER)).filter(|archive| has_files(archive))
     }
 
-    /// On how many disks a message must be before it is acknowledged.
     pub(super) fn copies(&self) -> usize {
         self.copies.get()
     }

@@ -1,5 +1,5 @@
-//! Creates, reads and rotates the key file that all nodes (machines running `minimq node`) of a cluster share. It holds
-//! a certificate authority (CA), the secret with which servers sign requests, and the first administrator's password.
+//! Creates, reads and rotates the cluster key. It holds a certificate authority (CA), the secret with which servers
+//! sign requests, and the first administrator's password.
 //!
 //! The file is in Java's properties format. During a rotation it has two *generations* of CA and secret: servers accept
 //! both, and use one.
@@ -19,7 +19,6 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::files::{Readers, WriteError, replace_file};
 
-/// The name of the first administrator.
 pub(super) const ADMIN: &str = "admin";
 const VERSION: &str = "1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
@@ -56,7 +55,6 @@ pub(super) enum KeyError {
     Crypto(#[from] rcgen::Error),
 }
 
-/// One CA with the servers' secret that belongs to it.
 pub(super) struct Generation {
     id: String,
     pub(super) secret: String,
@@ -147,7 +145,6 @@ enum Rotation {
     Previous(Generation),
 }
 
-/// The content of a key's file.
 pub(super) struct ClusterKey {
     /// Used only when the cluster creates its first user.
     pub(super) admin_password: String,
@@ -227,7 +224,6 @@ impl ClusterKey {
         format!("{FILE_HEADER}{lines}checksum={}\n", checksum(&lines))
     }
 
-    /// The generations that servers accept.
     pub(super) fn accepted(&self) -> impl Iterator<Item = &Generation> {
         let other = match &self.rotation {
             Rotation::None => None,
@@ -318,7 +314,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     ))
 }
 
-/// Takes a step of a rotation. Returns what to tell the user.
+/// Returns what to tell the user.
 pub(super) fn rotate(path: &Path, step: RotationStep) -> Result<String, KeyError> {
     const RESTART: &str = "Copy the key to each machine, and restart the nodes one by one, each when the one before is ready.";
     let ClusterKey {

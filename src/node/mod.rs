@@ -1,19 +1,11 @@
-//! `minimq node`: runs one machine's servers of a production cluster in one process. These *roles* are a name server, a
-//! broker, a filter server and a proxy. All settings are derived from the list of machines and one shared key file.
+//! `minimq node`: runs one machine's roles of a production cluster in one process. All settings are derived from the
+//! list of machines and one shared key file.
 //!
-//! | module | what |
-//! |---|---|
-//! | `options` | the command line |
-//! | `peers` | the list of machines, and this one's slot in it |
-//! | `key`, `certificate` | the cluster's key, and the files that a node derives from it |
-//! | `folder`, `files` | the data folder, and atomic writes to it |
-//! | `settings` | the configuration of the roles |
-//! | `roles` | starts, restarts and stops the roles |
-//! | `setup` | creates the cluster-wide settings and the first user; runs `--apply` |
-//! | `copies` | adjusts `minInSyncReplicas` when machines are added or removed |
-//! | `readiness`, `slow_start` | whether the node is ready |
-//! | `peer_checks` | diagnoses mismatches with the other nodes |
-//! | `welcome` | what the node prints when it is ready |
+//! - The *peers* are the machines of `--peers`, whose brokers form one set. A node's *slot* is its index among them.
+//! - The nodes of a cluster's *first set* also run the name servers. Those of further sets name them with `--join`.
+//! - The *cluster key* is the file from which certificates and credentials are derived. Any other key is a setting.
+//! - The number of *copies* is `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
+//! - The *setup* creates the catalog and the first user, and runs `--apply`.
 
 mod certificate;
 mod copies;

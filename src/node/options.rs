@@ -1,9 +1,4 @@
-//! The command line of `minimq node`, and its validation. A node is one process that runs a machine's servers
-//! ("roles"): name server, broker, filter server and proxy. The brokers of `--peers` form a broker set (a master and
-//! its slaves).
-//!
-//! "The cluster's key" is the shared secret file from which certificates and credentials are derived, whereas a "broker
-//! key" is a configuration property. "Classic clients" use RocketMQ's remoting protocol instead of gRPC.
+//! The command line of `minimq node`, and its validation.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

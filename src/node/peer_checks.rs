@@ -1,8 +1,7 @@
-//! Diagnostics of `minimq node`, the command that runs one machine (node) of a cluster. Polls the other nodes' name
-//! servers, and prints a message if one is unreachable or has a different cluster key, peer list or clock.
+//! Polls the other nodes' name servers, and prints a message if one is unreachable or has a different cluster key, peer
+//! list or clock.
 //!
-//! The cluster key (`--key`) is a file shared by all nodes. It holds the certificate authority of their TLS
-//! certificates, so a different key shows as an invalid certificate.
+//! A different key shows as an invalid certificate, because the key holds the certificate authority.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,7 +25,6 @@ use super::settings::Settings;
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is wrong between this node and another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PeerProblem {
     Unreachable,

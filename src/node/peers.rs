@@ -1,8 +1,4 @@
-//! Parses `--peers` of `minimq node`, the machines of one broker set (a master and its slaves), and finds this
-//! machine's index in the list, its *slot*.
-//!
-//! A *node* is one `minimq node` process. The nodes of a cluster's first set each run a broker and a name server. The
-//! nodes of further sets run only a broker, and name the first set's nodes with `--join`.
+//! Parses `--peers` and `--join`, and finds this machine's slot.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -140,23 +136,19 @@ impl Peer {
     }
 }
 
-/// The names of these nodes, separated by commas, for messages.
 pub(super) fn names<'p>(peers: impl IntoIterator<Item = &'p Peer>) -> String {
     Vec::from_iter(peers.into_iter().map(Peer::name)).join(", ")
 }
 
-/// This node's position in its cluster.
 #[derive(Debug)]
 pub(super) struct NodeTopology {
-    /// The members of its broker set.
     pub(super) peers: Vec<Peer>,
-    /// The node's index in `peers`, which is also its `brokerId` and the id of its name server.
+    /// Also the node's `brokerId`, and the id of its name server.
     pub(super) slot: usize,
     /// The nodes of `--join`. `None` if this node belongs to the first set.
     first_set_peers: Option<Vec<Peer>>,
     /// The `brokerName` of its set.
     pub(super) set: String,
-    /// The address on which it listens.
     pub(super) listen: IpAddr,
     /// The addresses to which `--peers` and `--join` resolved at startup.
     pub(super) known_addresses: Vec<IpAddr>,
@@ -179,7 +171,6 @@ impl NodeTopology {
                 twice.name()
             ));
         }
-        // Resolve all names until exactly one peer is this machine. Print the reason for waiting whenever it changes.
         let listed = Vec::from_iter(all.iter().map(|peer| peer.address()));
         let mut announced = String::new();
         let (slot, addresses) = loop {
@@ -246,7 +237,6 @@ impl NodeTopology {
         &self.peers[self.slot]
     }
 
-    /// Only the nodes of the first set run name servers.
     pub(super) fn is_in_first_set(&self) -> bool {
         self.first_set_peers.is_none()
     }

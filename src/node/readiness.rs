@@ -1,8 +1,5 @@
 //! Tracks whether a running `minimq node` is ready, meaning that it could take over from any other node: its name
 //! server votes and has routes, its broker is in sync, and the initial setup is done.
-//!
-//! A node runs several servers (its *roles*) in one process. Its broker belongs to a broker *set*, a master and its
-//! slaves. The *setup* creates the cluster-wide settings and the first user.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -86,7 +83,6 @@ impl<'s> ReadinessMonitor<'s> {
     async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
-        // Adjust `minInSyncReplicas` if machines were added or removed.
         member_problems.extend(
             self.min_replicas_adjuster
                 .adjust(roles, &member)
@@ -190,7 +186,6 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
-    /// Runs when the node is first ready: starts the console, and prints the addresses.
     async fn on_first_ready(&mut self, roles: &Roles<'_>) {
         let settings = self.settings;
         roles.wait_for_filter_server().await;

@@ -1,6 +1,4 @@
-//! Starts, restarts and stops the servers (*roles*) of a `minimq node` process: name server, broker, filter server and
-//! proxy. A node is one machine of a cluster. Only the nodes of the cluster's first broker set (a master and its
-//! slaves) run a name server.
+//! Starts, restarts and stops the roles of a node.
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
@@ -68,7 +66,7 @@ pub(super) enum Restart {
     Broker,
 }
 
-/// The running roles. A role is `None` if this node does not run it, or if its restart has failed.
+/// A role is `None` if this node does not run it, or if its restart has failed.
 pub(super) struct Roles<'s> {
     settings: &'s Settings<'s>,
     /// The broker's configuration at the node's start, from which the other roles' configurations are derived.
@@ -200,7 +198,6 @@ impl<'s> Roles<'s> {
     pub(super) async fn next_restart_request(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
         let broker = async {
-            // The broker requests its restart by cancelling this token.
             self.broker.as_ref()?.broker.start_again.cancelled().await;
             Some(())
         };

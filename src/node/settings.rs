@@ -1,9 +1,7 @@
-//! Derives the configuration of the servers (*roles*) in `minimq node` from the command-line options, the node's
-//! position among its peers, its data folder and the cluster's key file.
+//! Derives the configuration of the roles from the options, the node's slot, its data folder and the cluster key.
 //!
-//! "Keys" are configuration settings, except for the cluster key, the shared secret from which accounts and
-//! certificates are derived. A node has one broker, so `ports().broker(0)` and `metrics(Some(0))` are that broker's
-//! ports; `metrics(None)` is the name server's.
+//! A node has one broker, so `ports().broker(0)` and `metrics(Some(0))` are that broker's ports; `metrics(None)` is the
+//! name server's.
 
 use std::net::SocketAddr;
 
@@ -44,7 +42,6 @@ impl Settings<'_> {
             .unwrap_or(&self.topology.local_peer().host)
     }
 
-    /// The account with which this node signs.
     pub(super) fn account(&self) -> Option<Credentials> {
         self.key.as_ref().map(|key| key.active.credentials())
     }
@@ -177,7 +174,6 @@ impl Settings<'_> {
     fn shared_settings(&self, broker: &BrokerConfig) -> Pairs {
         let mut shared = self.tls_settings();
         shared.extend(security::account_settings(broker));
-        // `show` visits each key with its value. The metrics keys are shared, except the port.
         broker.show(&mut |key, value| {
             if key.name.starts_with("metrics") && key.name != "metricsPromExporterPort" {
                 shared.extend(

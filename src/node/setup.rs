@@ -1,6 +1,5 @@
-//! The initial setup that `minimq node` runs once its broker is in sync. The master of the first broker set (a master
-//! and its slaves) creates the catalog, which holds the cluster-wide settings, and the first user. Then each node
-//! applies the file of topics, groups and users that `--apply` names.
+//! The setup, which runs once the node's broker is in sync. The master of the first set creates the catalog and the
+//! first user. Then each node applies the file that `--apply` names.
 
 use std::time::{Duration, Instant};
 

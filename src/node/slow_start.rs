@@ -9,7 +9,7 @@ use minimq_common::ready;
 
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(10);
 
-/// A guard that is held during the start. Dropping it cancels the message.
+/// Dropping it cancels the message.
 pub(super) struct SlowStartGuard {
     _guard: TicksGuard,
 }

@@ -1,6 +1,5 @@
-//! The messages that `minimq node` prints when it starts and when it is ready. A node is one machine of a cluster; it
-//! and its peers form a broker set, which replicates the same messages. The output contains no secrets, because it goes
-//! to logs.
+//! The messages that `minimq node` prints when it starts and when it is ready. The output contains no secrets, because
+//! it goes to logs.
 
 use std::fmt::Write as _;
 use std::path::Path;
