@@ -1,7 +1,5 @@
-//! Fault injection and invariant checks for the archive in the broker simulation. The archive is object storage to
-//! which a master uploads segments of a topic, so that they outlive the commit log. No message may leave the log before
-//! it is archived, and no needed object may be deleted. Every broker is configured with an archive, but the
-//! simulation's random seed decides whether any topic uses it. A "set" is a master and its slaves.
+//! Faults and checks for the archive. No message may leave the log before it is archived, and no needed object may be
+//! deleted. Every broker is configured with an archive, but the seed decides whether any topic uses it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +20,7 @@ use super::set::SimulatedSet;
 use super::world::World;
 use super::{Shared, log_event};
 
-/// The simulated object storage, and what it must contain according to the confirmed (replicated) part of the commit
-/// log.
+/// The simulated object storage, and what it must contain according to the confirmed part of the commit log.
 #[derive(Default)]
 pub(super) struct ArchiveAudit {
     set_name: &'static str,
@@ -62,14 +59,13 @@ impl ArchiveAudit {
         }
     }
 
-    /// Tracks one log record: a message that must be archived, or a journal record, which holds metadata changes.
     fn audit_record(&mut self, record: &RecordRef<'_>) {
         if self.is_used && TOPICS.contains(&record.topic()) {
             self.unarchived
                 .insert(record.physical_offset(), record.topic().to_owned());
         }
         if is_journal_record(record) {
-            // Also take the archive changes from metadata snapshots. If the record that added a segment was corrupted
+            // Also take the archive changes from metadata snapshots. If the record that added a segment was damaged
             // before it was confirmed, only a snapshot lists that segment.
             let mut snapshot_changes = changes_in_snapshot(record.body());
             snapshot_changes.retain(|change| matches!(change, Change::Archive { .. }));
@@ -94,7 +90,6 @@ impl ArchiveAudit {
                 edit: ArchiveEdit::Added(segments),
             } => {
                 for segment in segments {
-                    // The segment archives the topic's messages at the log offsets `from..to`.
                     let before = self.unarchived.len();
                     self.unarchived.retain(|at, entry_topic| {
                         *entry_topic != topic || !(segment.from..segment.to).contains(at)
@@ -153,7 +148,7 @@ impl ArchiveAudit {
     }
 }
 
-/// Occasionally changes how the object storage behaves. Called on each tick during fault injection.
+/// Called on each tick during fault injection.
 pub(super) fn inject_random_fault(set: &mut SimulatedSet) {
     if !set.scenario.uses_archive {
         return;
@@ -179,7 +174,6 @@ pub(super) fn settle_and_verify(world: &mut World, set: usize) {
         assert!(audit.get().objects.names().is_empty());
         return;
     }
-    // The closure returns `None` when done, and otherwise the message for a timeout.
     world.poll_until_done(set, |world| {
         let set = &world.sets[set];
         let master = &set.hosts[set.master().unwrap()];
@@ -203,7 +197,6 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     {
         return;
     }
-    // Verify all topics, from the start.
     let verified = archiver.verify(None, None).await.unwrap();
     assert_eq!(verified.faults, []);
     assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));

@@ -1,7 +1,5 @@
-//! Invariant checks on broker internals during the simulation. Reads each commit log record once the in-sync replicas
-//! have confirmed it, and checks it against the *model* (what the clients were told), in which each test message has
-//! a *number*. Also checks that replicas have equal metadata tables, which they build from the journal (the metadata
-//! records in the log).
+//! Reads each record of the log once it is confirmed, and checks it against the model. Also checks that replicas have
+//! equal tables.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,11 +28,10 @@ pub(super) struct Audit {
     position: i64,
     /// The offset range and bytes of the last audited record. Every later master must have the same record.
     last_record: Option<(Range<i64>, Vec<u8>)>,
-    /// The last offset of each queue.
     last_queue_offsets: BTreeMap<(String, i32), i64>,
-    /// The tables' content after a journal record, keyed by the record's epoch (a master's term) and log offset. The
-    /// offset alone is ambiguous, since a former master may have a different record there. The epoch is identified by
-    /// its random nonce (`mark`), because a master whose disk was rolled back reuses an epoch number.
+    /// The tables' content after a journal record, keyed by the record's epoch and log offset. The offset alone is
+    /// ambiguous, since a former master may have a different record there. The epoch is identified by its random nonce
+    /// (`mark`), because a master whose disk was rolled back reuses an epoch number.
     tables: BTreeMap<(Option<u64>, i64), Vec<String>>,
     low_watermarks: LowWatermarkAudit,
     /// How often each message, by number, was stored in its destination topic.
@@ -53,7 +50,7 @@ impl Audit {
         self.position
     }
 
-    /// Stops comparing the last record if the simulation has corrupted it at log offset `at`.
+    /// Stops comparing the last record if the simulation has damaged it at log offset `at`.
     pub(super) fn record_corruption(&mut self, at: i64) {
         self.last_record.take_if(|(range, _)| range.contains(&at));
     }
@@ -127,7 +124,6 @@ impl Audit {
             priority, message.priority,
             "the priority of message {number} in {topic}"
         );
-        // `effective_sends` counts the attempts that were neither refused nor recalled.
         assert!(
             message.effective_sends > 0 || message.may_be_recalled,
             "message {number} was refused, and is stored"
@@ -142,8 +138,7 @@ impl Audit {
                 "message {number} is in its topic twice: {message:?}"
             );
             // A delayed message that was acknowledged before its topic's deletion must not arrive after that deletion.
-            // `promise` is the period from its send to its acknowledgement. The store time is converted to simulation
-            // time, allowing for clock skew.
+            // The store time is converted to simulation time, allowing for clock skew.
             let is_deleted = model.removals_since(topic, 0).any(|removal| {
                 let was_acknowledged_before = message
                     .promise

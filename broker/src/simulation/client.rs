@@ -1,7 +1,4 @@
-//! The client through which the simulation's actors (its producers, consumers and operators) call a broker. It bundles
-//! a connection, a seeded random generator, and the *model*: the expected state of the broker's set (a master and its
-//! slaves). A broker is identified by its `host` index within the set, or by its `node` number in the whole simulated
-//! network.
+//! The client through which actors call a broker. It bundles a connection, a seeded random generator and the model.
 
 use std::time::Duration;
 
@@ -27,13 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Answer(pub(super) Option<Command>);
 
 impl Answer {
-    /// The answer, if it reports success.
     pub(super) fn ok(self) -> Option<Command> {
         self.0.filter(|answer| answer.code == response::SUCCESS)
     }
 
-    /// Classifies the answer. `Refused` is only for errors that guarantee that the request had no effect. Other errors
-    /// are `Unknown`.
+    /// `Refused` is only for errors that guarantee that the request had no effect. Other errors are `Unknown`.
     pub(super) fn outcome(&self) -> Outcome {
         use RefusalKind::{DiskFull, NotMaster, ReadingLog, StaleRoute, TooFewInSync};
         let Some(answer) = &self.0 else {
@@ -72,7 +67,7 @@ impl Client {
         self.model.get().stalled_ms[self.host]
     }
 
-    /// Connects to the broker on `host`. Returns `None` if it is down.
+    /// Returns `None` if the broker is down.
     pub(super) async fn connect(
         pool: minimq_remoting::Client,
         model: Shared<Model>,
@@ -141,7 +136,7 @@ impl Client {
         request.with_serialize(self.serialize)
     }
 
-    /// Like `call`, but as `user` instead of the administrator `ACCOUNT`. Panics if the request times out.
+    /// Panics if the request times out.
     pub(super) fn call_as(
         &self,
         user: &str,
@@ -158,7 +153,6 @@ impl Client {
                 !matches!(answer, Err(CallError::Timeout { .. })),
                 "{host} never answers request {code}"
             );
-            // Log errors and refusals. Denied access is expected for users other than the administrator.
             if let Ok(answer) = &answer
                 && (answer.code == response::SYSTEM_ERROR
                     || answer.code == response::NO_PERMISSION && is_admin
@@ -182,7 +176,6 @@ impl Client {
         }
     }
 
-    /// As [`Client::call`], for a request that is only a header.
     pub(super) fn call_with_header<'h>(
         &self,
         code: i32,
@@ -208,7 +201,6 @@ impl Client {
         lock.try_lock_owned().ok()
     }
 
-    /// Returns true with a probability of 1 in `count`.
     pub(super) fn one_in(&mut self, count: u8) -> bool {
         self.rng.u8(..count) == 0
     }

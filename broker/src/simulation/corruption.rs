@@ -1,5 +1,5 @@
-//! File corruption for the broker simulation, and the check that a replica recovers from it. The replica must restore
-//! the affected records, and must never let a consumer skip one.
+//! Damages files, and checks that a replica recovers. It must restore the affected records, and must never let a
+//! consumer skip one.
 
 use std::ops::Range;
 use std::path::Path;
@@ -20,7 +20,6 @@ use crate::services::Broker;
 /// The size of a zeroed block. It is small because the simulation's files are.
 const BLOCK_SIZE: usize = 512;
 
-/// A way to corrupt a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CorruptionKind {
     FlipBit,
@@ -33,7 +32,7 @@ impl CorruptionKind {
     pub(super) const ALL: [Self; 4] =
         [Self::FlipBit, Self::ZeroBlock, Self::Truncate, Self::Delete];
 
-    /// Corrupts a file at a random position before its trailing zeros, and returns that position. Returns `None` if the
+    /// Damages a file at a random position before its trailing zeros, and returns that position. Returns `None` if the
     /// file is missing or all zeros.
     pub(super) fn apply(self, disk: &SimulatedDisk, path: &Path, rng: &mut Rng) -> Option<usize> {
         let mut bytes = disk.content(path)?;
@@ -48,7 +47,7 @@ impl CorruptionKind {
         Some(at)
     }
 
-    /// The byte range that this corruption affects when applied at `at`.
+    /// The byte range that this damage affects when applied at `at`.
     pub(super) fn extent(self, at: usize, file_len: usize) -> Range<usize> {
         match self {
             Self::FlipBit => at..at + 1,
@@ -58,7 +57,7 @@ impl CorruptionKind {
     }
 }
 
-/// The files in which a store lists the corrupt ranges of its commit log.
+/// The files in which a store lists the damaged ranges of its commit log.
 pub(super) const CORRUPTION_LIST_FILES: [&str; 2] = ["damaged", "unrepaired"];
 
 /// Opens a store. If that fails on one of the `CORRUPTION_LIST_FILES`, removes them and retries, as the error message
@@ -80,7 +79,7 @@ pub(super) fn open_as_advised(
     }
 }
 
-/// A commit log record that corruption may have hit, with what is needed to verify it later.
+/// A commit log record that damage may have hit, with what is needed to verify it later.
 #[derive(Clone, Debug)]
 pub(super) struct RecordAtRisk {
     pub(super) log_offset: i64,
@@ -91,7 +90,6 @@ pub(super) struct RecordAtRisk {
     queue_offset: QueueOffset,
     /// The log offset of a byte of its body.
     pub(super) body_byte_offset: u64,
-    /// Whether the record holds metadata changes instead of a message.
     pub(super) is_of_journal: bool,
 }
 
@@ -124,8 +122,8 @@ impl RecordAtRisk {
     /// and false if a consumer would still have to wait. Panics if the broker skips it or returns other bytes.
     pub(super) fn is_recovered_at(&self, broker: &Broker, expired_below: i64) -> bool {
         let store = &broker.store;
-        // Wait while the broker knows of unrepaired corruption, holds back messages that are not durable yet, or has
-        // not added this record to its consume queue.
+        // Wait while the broker knows of unrepaired damage, holds back messages that are not durable yet, or has not
+        // added this record to its consume queue.
         if broker.log.refuse_while_corrupt().is_err()
             || store.hides_messages()
             || store.dispatcher().position().get() <= self.log_offset
@@ -185,7 +183,6 @@ impl RecordAtRisk {
     }
 }
 
-/// Whether the log has a journal (metadata) record that the broker has not applied yet.
 fn has_unapplied_changes(broker: &Broker) -> bool {
     let queue = broker.store.queues().get(JOURNAL_TOPIC, 0);
     let newest = queue.and_then(|queue| queue.entry(queue.max_offset() - 1).ok()?);

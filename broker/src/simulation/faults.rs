@@ -1,9 +1,5 @@
-//! The faults that the simulation injects into a broker set (a master and its slaves), and the functions that heal
-//! them: crashes, power cuts, partitions, full disks, corruption and clock skew. A fault does nothing when its
-//! precondition does not hold.
-//!
-//! A *host* is one simulated broker machine, identified by its index in the set. The *audit* is a
-//! checker that reads the confirmed log as it grows, and the *model* holds what clients may expect.
+//! The faults that the simulation injects into a broker set, and the functions that heal them. A fault does nothing
+//! when its precondition does not hold.
 
 use fastrand::Rng;
 use minimq_archive::Condition;
@@ -58,7 +54,7 @@ pub(super) const ELECTION_FAULTS: [Fault; 4] =
 /// Faults that lose no log data.
 pub(super) const RESTARTS: [Fault; 2] = [kill, hand_over];
 
-/// The folders and files of a store that may be corrupted. Repeated entries are chosen more often.
+/// The folders and files of a store that may be damaged. Repeated entries are chosen more often.
 const CORRUPTION_TARGETS: [&str; 12] = [
     "commitlog",
     "commitlog",
@@ -108,8 +104,6 @@ impl SimulatedSet {
             .iter()
             .filter(|(_, slave)| slave.in_sync)
             .count();
-        // Running and not paused, with no unrepaired corruption, and with no acknowledged message missing after a power
-        // cut.
         let is_intact = |host: &Host| {
             host.is_up()
                 && host.stall.is_none()
@@ -226,7 +220,6 @@ fn stall(set: &mut SimulatedSet) {
     }
 }
 
-/// Asks an elected master to pass its role to a slave.
 pub(super) fn hand_over(set: &mut SimulatedSet) {
     if set.scenario.topology != Topology::Elected {
         return;
@@ -284,7 +277,7 @@ fn fill_disk(set: &mut SimulatedSet) {
     set.log_event(format!("the disk of {host} has {capacity} bytes"));
 }
 
-/// Kills a broker, and flips a bit in the body of a journal (metadata) record in its last log file.
+/// Kills a broker, and flips a bit in the body of a journal record in its last log file.
 fn corrupt_journal_record(set: &mut SimulatedSet) {
     let Some(host_index) = set.pick_redundant_victim() else {
         return;
@@ -299,7 +292,6 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
     let mut records = RecordAtRisk::all_in(&bytes, base);
     records.retain(|victim| victim.is_of_journal);
-    // Choose the last journal record half of the time, otherwise any.
     let last = records.last().filter(|_| set.rng.bool());
     if let Some(victim) = last.or(set.rng.choice(&records)) {
         host.corrupt_log(victim.body_byte_offset);
@@ -310,7 +302,6 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     }
 }
 
-/// Kills a broker, and corrupts a random file of its store.
 pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     let Some(host_index) = set.pick_redundant_victim() else {
         return;
@@ -345,7 +336,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
         host.records_at_risk.extend(confirmed);
     }
     let at = corruption.apply(&host.disk, &path, &mut set.rng);
-    // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away. Do that here.
+    // A broker refuses to start with a damaged `epochs` file, and asks the operator to move it away. Do that here.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
     }
@@ -362,7 +353,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     }
 }
 
-/// Corrupts a file in which the store lists the log's corrupt ranges. First starts the store and kills it before any
+/// Damages a file in which the store lists the log's damaged ranges. First starts the store and kills it before any
 /// repair, so that the list has entries.
 fn corrupt_corruption_list(set: &mut SimulatedSet, host_index: usize, rng: &mut Rng) {
     let host = &mut set.hosts[host_index];
@@ -372,8 +363,8 @@ fn corrupt_corruption_list(set: &mut SimulatedSet, host_index: usize, rng: &mut 
         rng.choice(CorruptionKind::ALL).unwrap(),
     );
     let at = corruption.apply(&host.disk, &host.root().join(list), rng);
-    // Start and kill the store again. If the start fails on the corrupt list, `interrupt_start` removes the lists, as
-    // the error advises an operator to do.
+    // If the start fails on the damaged list, `interrupt_start` removes the lists, as the error advises an operator to
+    // do.
     host.interrupt_start();
     set.log_event(format!(
         "a start of {host_index} is interrupted, and {list} suffers {corruption:?} at {at:?}"
@@ -452,8 +443,6 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
         (0..6).for_each(|_| world.start_at_master(index, actors::SEND));
         world.tick();
     }
-    // Polls until the closure returns `None`: a log file was deleted, or the host is no longer master. The text is the
-    // panic message for a timeout.
     world.poll_until_done(index, |world| {
         let set = &mut world.sets[index];
         set.hosts[host].broker().store.cleaner().clean_now();

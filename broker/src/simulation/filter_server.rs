@@ -1,6 +1,5 @@
-//! A fake filter server for the broker simulation. Instead of running a WebAssembly filter module, it decides by the
-//! sequence number that the simulation gives each message. The simulation's random seed chooses the filter's cost,
-//! selectivity and failures.
+//! A fake filter server. Instead of running a module, it decides by the message's number. The seed chooses the filter's
+//! cost, selectivity and failures.
 
 use std::time::Duration;
 
@@ -57,7 +56,6 @@ impl FilterModule {
     }
 }
 
-/// Reads the filter, and whether the server is down, from the simulation's shared state (`Model`).
 pub(super) struct SimulatedFilterServer(pub(super) Shared<Model>);
 
 impl FilterRunner for SimulatedFilterServer {
@@ -92,7 +90,6 @@ impl FilterRunner for SimulatedFilterServer {
         })
     }
 
-    /// Loads nothing, and returns whether the simulated server is up.
     fn load_everywhere(&self, _: Option<&FilterAttachment>, _: &Bytes) -> Result<bool, Refusal> {
         Ok(self.is_available())
     }

@@ -1,8 +1,5 @@
 //! A simulated machine that runs one real broker, with its own clock, disk and tokio runtime. Killing the broker drops
 //! the runtime with all its tasks.
-//!
-//! The host belongs to one broker set (a master and its slaves). The `Scenario` is that set's configuration, and the
-//! `Model` its expected state. Time advances in *ticks*.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,7 +86,7 @@ pub(super) struct Host {
     /// Whether a fault has hit the file `epochs` or `checkpoint` of this disk.
     pub(super) may_have_lost_epochs: bool,
     pub(super) syncs: SyncLatency,
-    /// Acknowledged records that an injected file corruption may have hit, and that were not yet verified to be intact.
+    /// Acknowledged records that injected damage may have hit, and that were not yet verified to be intact.
     pub(super) records_at_risk: Vec<RecordAtRisk>,
     clock: Clock,
     pub(super) time: ManualTime,
@@ -197,7 +194,6 @@ impl Host {
         }
     }
 
-    /// This host's number in the simulated network. `id` is its index within its set.
     pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.id
     }
@@ -286,7 +282,7 @@ impl Host {
         }
     }
 
-    /// Does the work of `mqbroker --repair-journal`, which repairs corrupt metadata records while the broker is down.
+    /// Does the work of `mqbroker --repair-journal`, which repairs damaged journal records while the broker is down.
     pub(super) fn repair_journal(&mut self) {
         let runtime = paused_runtime();
         let _entered = runtime.enter();
@@ -294,7 +290,7 @@ impl Host {
         self.disk = internal::disk_after_kill(&self.disk);
     }
 
-    /// Simulates a start that is killed as soon as the store is open, before corrupt data can be repaired from a
+    /// Simulates a start that is killed as soon as the store is open, before damaged data can be repaired from a
     /// replica.
     pub(super) fn interrupt_start(&mut self) {
         let config = StoreConfig {
@@ -326,7 +322,6 @@ impl Host {
         self.with_name_server(NameServer::start);
         let runtime = paused_runtime();
         let entered = runtime.enter();
-        // Open the store, and assemble the broker with simulated peers, producers and filter server.
         let config = self.config();
         let role_files = RoleFiles::open(&config.to_arc()).unwrap();
         Role::apply_initial_role(&role_files, &config);
@@ -371,14 +366,12 @@ impl Host {
             filter_runner: Some(Arc::new(SimulatedFilterServer(self.model.clone()))),
         };
         let broker = assemble(parts, overrides);
-        // Ask the name servers whether the cluster has a catalog (shared metadata). The simulated call completes at
-        // once.
+        // The simulated call completes at once.
         broker.catalog.probe().now_or_never().unwrap();
         let _ = broker.replication.maintain_journal();
         if settings.is_slave() {
             broker.replication.start_following();
         }
-        // Start the background tasks, and make the broker reachable.
         broker.registration.changed();
         broker.start_log_tasks();
         let slaves = broker.slaves.clone();
@@ -436,7 +429,6 @@ impl Host {
                 let _ = internal::do_background_work(&broker.store, false);
             }
         });
-        // Drop the records that are now verified as intact, or have expired.
         let expired_below = self.model.get().expiry.log_offset;
         self.records_at_risk
             .retain(|record| !record.is_recovered_at(broker, expired_below));
@@ -515,7 +507,6 @@ impl Host {
         });
     }
 
-    /// Kills the process, and restores the machine from its snapshot.
     pub(super) fn roll_back(&mut self) {
         self.kill();
         let snapshot = self.snapshot.take().unwrap();

@@ -1,5 +1,5 @@
-//! Simulates random file corruption in a message store that has no replica. The store must serve no wrong message, must
-//! report every loss, and may lose only the messages that the corruption has touched.
+//! Simulates random damage to the files of a store that has no replica. The store must serve no wrong message, must
+//! report every loss, and may lose only the messages that the damage has touched.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,7 @@ use super::world::World;
 const ROOT: &str = "/store";
 const TOPIC: &str = "T";
 const QUEUES: i32 = 3;
-/// Rounds of appending and corrupting. Later rounds may also corrupt the files in which the store has recorded earlier
-/// corruption.
+/// Later rounds may also damage the files in which the store has recorded earlier damage.
 const ROUNDS: usize = 3;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,8 +32,7 @@ struct Message {
     checksum: u32,
 }
 
-/// Each round appends messages, stops or kills the store, corrupts a file, reopens the store, and checks what it
-/// serves.
+/// Each round appends messages, stops or kills the store, damages a file, reopens the store, and checks what it serves.
 pub(super) fn run(mut world: World) {
     let rng = &mut world.rng;
     log_event("a lone store");
@@ -140,7 +138,7 @@ fn log_offset_of(path: &Path) -> Option<i64> {
     name.to_str()?.parse().ok()
 }
 
-/// Corrupts a random file: half of the time in the commit log, otherwise in any top-level entry of the store. Returns
+/// Damages a random file: half of the time in the commit log, otherwise in any top-level entry of the store. Returns
 /// the affected range of the log, which is empty for other files.
 fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let entries = disk.list(Path::new(ROOT)).unwrap();
@@ -168,7 +166,7 @@ fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     base + changed.start as i64..base + changed.end as i64
 }
 
-/// Scans the log for corruption, as a broker does soon after startup, and declares the corrupt ranges lost, since no
+/// Scans the log for damage, as a broker does soon after startup, and declares the damaged ranges lost, since no
 /// replica can repair them.
 fn scrub(store: &Store) {
     internal::do_background_work(store, false).unwrap();
@@ -208,7 +206,7 @@ fn consume(store: &Store, queue_id: i32) -> Vec<Message> {
     served
 }
 
-/// Whether the store reports the loss of this message: as a lost end of the log, a lost start, or a corrupt range.
+/// Whether the store reports the loss of this message: as a lost end of the log, a lost start, or a damaged range.
 fn reports_loss_of(store: &Store, lost: &Message) -> bool {
     let at = PhysicalOffset(lost.log_range.start);
     let (first, end) = (store.log().min_offset(), store.log().max_offset());

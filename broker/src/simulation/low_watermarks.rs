@@ -1,6 +1,5 @@
-//! The broker simulation's invariant checks for low watermarks. A topic's low watermark hides its purged or expired
-//! messages. It states the boundary in two ways, which must agree: as a commit log offset (`below`), and as the first
-//! remaining offset of each queue (`first_offsets`).
+//! Checks low watermarks. Each states its boundary in two ways, which must agree: as a log offset (`below`), and as the
+//! first remaining offset of each queue (`first_offsets`).
 //!
 //! Only purges raise watermarks in a simulation, because expiry takes hours. Expiry computes its watermarks in the same
 //! way as a purge by time.
@@ -26,8 +25,7 @@ struct RetainedMessage {
 }
 
 impl LowWatermarkAudit {
-    /// Processes the next committed record of the log, and the metadata changes that it carries. Checks that the queue
-    /// offsets of a new low watermark hide the same messages as its log offset.
+    /// Checks that the queue offsets of a new low watermark hide the same messages as its log offset.
     pub(super) fn process_record(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
         if TOPICS.contains(&record.topic()) {
             self.retained.push(RetainedMessage {
@@ -70,7 +68,6 @@ pub(super) fn check_queues(broker: &Broker) {
     for topic in TOPICS {
         let low_watermark = broker.log.tables().low_watermarks.log_offset(topic);
         for queue in broker.store.queues().of_topic(topic) {
-            // A filler entry is a placeholder for a message that the store does not have.
             let log_offset_of = |offset| {
                 let entry = queue.entry(offset).ok()??;
                 (!entry.is_filler()).then_some(entry.physical_offset)

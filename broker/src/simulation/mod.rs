@@ -2,23 +2,25 @@
 //! random faults that a seed determines. Transport, handlers, services, metadata, store, role changes, replication and
 //! Raft are the real code. Clocks, disks, the network and filter modules are simulated.
 //!
-//! | module | contents |
+//! - Time advances in *ticks*. `world` has the main loop.
+//! - A *scenario* is the configuration that the seed chooses for one broker set.
+//! - A *host* is one simulated machine. Its id is its index in its set, and its *node* its number in the network.
+//! - An *actor* is a task that plays a client or an operator. It and its steps return `None` to give up, for example
+//!   after a refusal or a lost connection. That is no test failure.
+//! - The *model* is the expected state, derived from the actors' requests and answers. A message's *number* is its
+//!   index there.
+//! - An *audit* checks the brokers' logs and tables from the inside.
+//!
+//! `ageing` is the last phase of the main test. These modules are tests of their own:
+//!
+//! | module | what it tests |
 //! |---|---|
-//! | `scenario` | the configuration that a seed chooses |
-//! | `world`, `set`, `host` | the main loop, one broker set (a master and its slaves), and one machine |
-//! | `name_servers` | the three name servers |
-//! | `network`, `filter_server` | the simulated network and filter server |
-//! | `actors`, `client` | the simulated clients and operators, and their connections |
-//! | `faults`, `corruption` | fault injection |
-//! | `model` | the expected state, derived from the actors' requests and answers |
-//! | `audit`, `tables`, `low_watermarks`, `archive` | checks of broker internals, in addition to the model's |
-//! | `ageing` | the last phase of a run: expiry, wrong clocks, and losses in the archive |
-//! | `rollback` | a separate test with disks that are restored from snapshots |
-//! | `outdated_slaves` | scripted tests of slaves that are behind their master |
-//! | `sickness` | a separate test with slow or hung disks and one-way links |
-//! | `overlap` | a separate test in which faults overlap, and two members have to go on |
-//! | `cluster` | a separate test of two broker sets with shared metadata |
-//! | `lone_store` | a separate test of corruption in a store without replicas |
+//! | `rollback` | disks that are restored from snapshots |
+//! | `outdated_slaves` | slaves that are behind their master, in scripted runs |
+//! | `sickness` | slow or hung disks, and one-way links |
+//! | `overlap` | faults that overlap, after which two members have to go on |
+//! | `cluster` | two broker sets with a catalog |
+//! | `lone_store` | damage in a store without replicas |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
 //! prints what the servers log.

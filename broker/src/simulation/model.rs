@@ -1,11 +1,7 @@
-//! The oracle of the broker simulation: the expected state of one broker set (a master and its slaves), derived from
-//! the clients' requests and the answers that they got. Nothing here comes from a broker's log or metadata.
+//! The expected state of one broker set. Nothing here comes from a broker's log or tables.
 //!
-//! An acknowledged send is a *promise* that each consumer group gets the message. Only a *recall* (the producer cancels
-//! a delayed message), or a [`Removal`] that may have covered the message, cancels the promise.
-//!
-//! A message's *number* is its index in `Model::messages`. To *receive* is to consume by POP, acknowledging each
-//! message. *Actors* are the simulated producers, consumers and operators, and a *host* is one of the set's brokers.
+//! An acknowledged send is a *promise* that each consumer group gets the message. Only a recall, or a [`Removal`] that
+//! may have covered the message, cancels the promise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -40,7 +36,6 @@ pub(super) const GROUPS: [&str; 5] = [
 /// Each group's maximum number of retries for a message.
 pub(super) const RETRIES: i32 = 2;
 
-/// The property with the index of a message in [`Model::messages`].
 pub(super) const NUMBER_PROPERTY: &str = "number";
 /// How long a fault may have effects after its end.
 const AFTERMATH_MS: i64 = 3_000;
@@ -112,7 +107,6 @@ pub(super) enum RemovalScope {
     ArrivedBefore(i64),
 }
 
-/// The log offset and the time of an acknowledged send.
 pub(super) struct AcknowledgedSend {
     pub(super) log_offset: i64,
     pub(super) answered_ms: i64,
@@ -131,7 +125,6 @@ pub(super) struct Model {
     pub(super) scenario: Scenario,
     pub(super) is_set_up: bool,
     pub(super) is_filter_server_down: bool,
-    /// The host that is currently master.
     pub(super) master: Option<usize>,
     /// The last time with a fault, or without a master.
     pub(super) last_fault_ms: i64,
@@ -186,7 +179,6 @@ impl Model {
         self.skews_ms.end() - self.skews_ms.start()
     }
 
-    /// Records that retention has deleted a broker's log files below this offset.
     pub(super) fn expire_below(&mut self, log_offset: i64) {
         if log_offset > self.expiry.log_offset {
             // Convert the offset to a time, using the first acknowledged send that is still in the log.
@@ -223,7 +215,7 @@ impl Model {
         self.messages[number].groups.entry(group).or_default()
     }
 
-    /// Checks and records the delivery of a message to a group. Returns the message's number.
+    /// Returns the message's number.
     pub(super) fn record_delivery(&mut self, group: &'static str, record: &MessageView) -> usize {
         let number = number_of(record).unwrap();
         self.log_event(format!(
@@ -313,7 +305,6 @@ impl Model {
         message.effective_sends > 1 && (is_in_doubt || may_be_gone || message.may_be_recalled)
     }
 
-    /// Whether the message has to reach its topic.
     pub(super) fn must_arrive(&self, message: &Message) -> bool {
         message.promise.as_ref().is_some_and(|promise| {
             self.removals_since(message.topic, *promise.start())

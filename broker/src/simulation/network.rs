@@ -33,7 +33,6 @@ pub(super) const BROKERS: Range<usize> = 0..4;
 pub(super) const NAME_SERVERS: Range<usize> = BROKERS.end..BROKERS.end + 3;
 pub(super) const CLIENTS: usize = NAME_SERVERS.end;
 
-/// A running broker.
 pub(super) struct Node {
     broker: Arc<Broker>,
     runtime: Handle,
@@ -122,7 +121,6 @@ fn new_client(local: usize, network: &Shared<Network>, account: Option<Credentia
     client_in_memory(config, Box::new(dial)).unwrap()
 }
 
-/// A running name server.
 pub(super) struct RunningNameServer {
     pub(super) server: InMemory,
     pub(super) runtime: Handle,
@@ -197,7 +195,6 @@ impl Network {
         self.unplugged.remove(&self.machine_of(endpoint));
     }
 
-    /// Resets the connections from `caller` to the name servers.
     pub(super) fn reset_wires_of(&mut self, caller: usize) {
         self.wires.retain(|wire| wire.caller != caller);
     }
@@ -231,7 +228,6 @@ impl Network {
         !self.blocked.contains(&connection) && !self.muted.contains(&machines)
     }
 
-    /// The endpoint of the name servers' leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let mut servers = self.name_servers.iter();
         servers.find_map(|(endpoint, running)| running.server.leads().then_some(*endpoint))

@@ -1,6 +1,6 @@
-//! A simulation test in which one of the three replicas of a broker set (a master and its slaves) is restored from an
-//! old disk snapshot. The restored store is consistent, so its broker cannot tell that the data is stale. Even so, no
-//! message that was acknowledged to a producer may be lost.
+//! A simulation test in which one of the three replicas of a broker set is restored from an old disk snapshot. The
+//! restored store is consistent, so its broker cannot tell that the data is stale. Even so, no message that was
+//! acknowledged to a producer may be lost.
 
 use super::faults::{self, Fault};
 use super::host::Host;
@@ -9,10 +9,7 @@ use super::set::SimulatedSet;
 use super::world::World;
 use super::{actors, audit::Audit};
 
-/// Simulates a set with an elected master, adding two faults: disk rollbacks, and handovers of the master role to a
-/// slave.
 pub(super) fn run(mut world: World) {
-    // Faults are drawn at random from a list, so the number of repeats is a fault's weight.
     let weighted_faults = [
         [roll_back as Fault; 12].as_slice(),
         &[faults::hand_over as Fault; 3],
@@ -37,8 +34,7 @@ fn roll_back(set: &mut SimulatedSet) {
             set.log_event("all are killed".to_owned());
         }
         set.hosts[id].roll_back();
-        // `model.master` is the host that the simulated clients regard as master. Clear it if it is this host, which
-        // restarts at once as a slave with stale metadata.
+        // The actors must not regard this host as master, because it restarts at once as a slave with stale metadata.
         set.model.get().master.take_if(|master| *master == id);
         set.log_event(format!("{id} is killed, and its disk is rolled back"));
         set.hosts[id].start();

@@ -1,11 +1,9 @@
-//! The random configuration of a simulation run, derived from its seed: the topology, flush mode, access control and
-//! subscriptions of each broker set (a master and its slaves).
+//! The configuration that the seed chooses for each broker set.
 
 use fastrand::Rng;
 
 use super::filter_server::FilterModule;
 
-/// The brokers of a set, and how they get their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topology {
     /// Three brokers, of which the name servers elect one as master.
@@ -25,7 +23,6 @@ impl Topology {
     }
 }
 
-/// A set's access control mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Open,
@@ -77,7 +74,6 @@ impl Selector {
     }
 }
 
-/// The configuration of one broker set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
@@ -89,13 +85,11 @@ pub(super) struct Scenario {
     pub(super) uses_sync_flush: bool,
     pub(super) access: Access,
     pub(super) uses_archive: bool,
-    /// Whether the name servers hold a catalog (cluster-wide metadata) that the set follows.
     pub(super) has_catalog: bool,
     /// Whether brokers wait indefinitely for the catalog before they serve (`catalogWaitMillis=-1`).
     pub(super) waits_for_catalog: bool,
     /// Random bits. Each start of a broker takes one of them as its `quickFailover` setting.
     pub(super) quick_failover_bits: u16,
-    /// The number of queues with which a topic is created.
     pub(super) initial_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,

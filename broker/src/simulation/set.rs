@@ -1,6 +1,5 @@
-//! One simulated broker set (a master and its slaves), with its model (the state that clients expect) and its audits
-//! (checks of the brokers' logs and metadata tables). Each tick runs the brokers and then the audits. Sets share only
-//! the network.
+//! One simulated broker set, with its model and its audits. Each tick runs the brokers and then the audits. Sets share
+//! only the network.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -103,7 +102,6 @@ impl SimulatedSet {
     pub(super) fn tick(&mut self, tick: Duration) {
         self.ticks += 1;
         for host in &mut self.hosts {
-            // The second argument asks for a store checkpoint, on average once in `MEAN_CHECKPOINT_MS`.
             host.tick(
                 tick,
                 self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32,
@@ -134,10 +132,10 @@ impl SimulatedSet {
         if let Some(master) = master.or_else(|| self.elected_master()) {
             self.last_master = Arc::downgrade(master.broker());
         }
-        // The audit of the archive (tiered storage) learns of uploads from a master's log. Keep reading the last
-        // master's log even after it has stopped accepting writes for a handover. Its last uploads still get confirmed,
-        // so it may delete the log files that they cover. The audit must know of those uploads by then, but the
-        // successor's log may not show them yet.
+        // The audit of the archive learns of uploads from a master's log. Keep reading the last master's log even after
+        // it has stopped accepting writes for a handover. Its last uploads still get confirmed, so it may delete the
+        // log files that they cover. The audit must know of those uploads by then, but the successor's log may not show
+        // them yet.
         let is_last_master =
             |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
         if let Some(host) = self.hosts.iter().find(is_last_master) {

@@ -1,6 +1,5 @@
-//! Gray failures for the broker simulation: machines that keep running, but with slow or hung disks, or with links that
-//! work in one direction only. Each function in `FAULTS` injects one such failure into a broker set (a master and its
-//! slaves).
+//! Gray failures: machines that keep running, but with slow or hung disks, or with links that work in one direction
+//! only.
 
 mod episodes;
 
@@ -110,7 +109,6 @@ impl SyncLatency {
     }
 }
 
-/// Runs the usual workload on three brokers with an elected master, adding the faults of this file.
 pub(super) fn run(mut world: World) {
     world.run_elected_set(&FAULTS);
 }

@@ -1,6 +1,5 @@
-//! Compares a broker's metadata tables (topics, groups, offsets and so on) in the simulation: between replicas, and
-//! with tables rebuilt from a *snapshot*, the list of changes with which the broker persists them all. The comparison
-//! goes table by table, because comparing two snapshots would miss a table that the snapshot code omits.
+//! Compares a broker's tables between replicas, and with tables rebuilt from a snapshot. The comparison goes table by
+//! table, because comparing two snapshots would miss a table that the snapshot code omits.
 
 use std::sync::Arc;
 
@@ -94,7 +93,6 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
     content
 }
 
-/// Checks that applying a snapshot to empty tables reproduces all tables.
 pub(super) fn check_snapshot(tables: &Tables) {
     let rebuilt = Tables::empty(Arc::new(RegisteredFilters::unsaved()));
     // Allow only 3 queues and 256 module bytes per change, so that large entries are split into parts.
@@ -121,7 +119,6 @@ pub(super) fn check_snapshot(tables: &Tables) {
     );
 }
 
-/// Panics if the two lists differ, showing the lines unique to each.
 pub(super) fn assert_same(left: &[String], right: &[String], what: &str) {
     let difference = |lines: &[String], others: &[String]| -> Vec<String> {
         lines

@@ -1,9 +1,5 @@
-//! The main loop of the broker simulation. `World` owns the network, the broker sets (each a master with its slaves)
-//! and the actors (simulated clients), and advances them in ticks. A run applies a random workload with faults, heals
-//! the faults, and waits until each consumer group has all its messages.
-//!
-//! Each set has a *scenario* (its random configuration), *hosts* (its simulated machines), a *model* of what clients
-//! may expect, and an *audit* that checks its commit log. Sets and hosts are passed by index.
+//! The main loop. A run applies a random workload with faults, heals the faults, and waits until each consumer group
+//! has all its messages. Sets and hosts are passed by index.
 
 use std::time::Duration;
 
@@ -75,9 +71,8 @@ impl World {
         self.sets[set].check_snapshot();
     }
 
-    /// Runs one set with an elected master under frequent file corruption, and checks that all records are repaired.
+    /// Runs one set with an elected master under frequent damage to files, and checks that all records are repaired.
     pub(super) fn run_with_corruption(mut self) {
-        // The fault is listed six times, so that it is chosen more often.
         self.run_elected_set(&[faults::corrupt_file as Fault; 6]);
         self.poll_until_done(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
@@ -93,8 +88,6 @@ impl World {
         self.run_workload_with_faults(scenarios.unwrap(), extra_faults);
     }
 
-    /// Starts a set for each scenario, runs a random subset of the actors and faults, heals the faults, and checks each
-    /// set.
     fn run_workload_with_faults(&mut self, scenarios: Vec<Scenario>, extra_faults: &[Fault]) {
         self.start_cluster(&scenarios);
         // Wait until the last set has a master (`poll_until_done` does that before calling the closure). Otherwise its
@@ -135,7 +128,7 @@ impl World {
         }
     }
 
-    /// Starts the name servers for a run with these sets, and waits until they have a leader.
+    /// Returns when the name servers have a leader.
     pub(super) fn start_name_servers(&mut self, scenarios: &[Scenario]) {
         log_event(format_args!("{scenarios:?}"));
         self.network.get().has_whole_nodes =
@@ -148,7 +141,6 @@ impl World {
         }
     }
 
-    /// Starts the name servers and the sets.
     pub(super) fn start_cluster(&mut self, scenarios: &[Scenario]) {
         self.start_name_servers(scenarios);
         if scenarios.iter().any(|scenario| scenario.has_catalog) {
@@ -171,7 +163,6 @@ impl World {
         ));
     }
 
-    /// Repeats the `SET_UP` actor until the set is ready for the workload.
     pub(super) fn finish_set_up(&mut self, set: usize) {
         self.poll_until_done(set, |world| {
             world.start_at_master(set, actors::SET_UP);
@@ -263,7 +254,6 @@ impl World {
         task.now_or_never()?.ok()
     }
 
-    /// Advances the simulation by one tick: runs the actors, the name servers, and then the brokers.
     pub(super) fn tick(&mut self) {
         let tick = self.tick_length;
         self.runtime

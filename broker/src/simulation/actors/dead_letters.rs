@@ -1,6 +1,4 @@
-//! Actors (client tasks) of the broker simulation that read and replay a group's dead letters, as an operator would.
-//! They update the model, which tracks the messages that each group must still get. `None` means that an actor gave up,
-//! for example after a failed request.
+//! Actors that read and replay a group's dead letters, as an operator would.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -28,7 +26,6 @@ impl Client {
             queue_id: 0,
         };
         let pulled = self.pull_at(reader, offset, ConsumeStyle::Reliable).await?;
-        // Each simulated message is identified by its sequence number.
         for number in pulled.records.iter().filter_map(number_of) {
             self.model.get().consumption_mut(group, number).is_finished = true;
         }

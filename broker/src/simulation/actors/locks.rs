@@ -1,5 +1,5 @@
-//! An actor (client task) of the broker simulation in which two consumers compete for the lock of one queue. It checks
-//! that the broker never grants the lock while the other consumer still relies on it.
+//! An actor in which two consumers compete for the lock of one queue. It checks that the broker never grants the lock
+//! while the other consumer still relies on it.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody, MessageQueue};
@@ -12,15 +12,13 @@ use crate::simulation::now_ms;
 /// How long a standard RocketMQ consumer relies on a lock after requesting it.
 const LOCK_LEASE_MS: i64 = 30_000;
 
-/// The consumer that was last granted the lock, and the end of its lease. Part of `client.model`, the expected state
-/// that all actors share.
+/// The consumer that was last granted the lock, and the end of its lease.
 #[derive(Default)]
 pub(super) struct LockState {
     holder: Option<&'static str>,
     until_ms: i64,
 }
 
-/// Locks or unlocks the queue as one of the two consumers. Returns `None` if that does not succeed.
 pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     let name = client.rng.choice(["first", "second"])?;
     // This is not the queue lock: it only keeps two actors from playing the same consumer at once.
@@ -31,8 +29,8 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
         mq_set: vec![MessageQueue::new(DEDUP_TOPIC, client.scenario.name, 0)],
     };
     let request = |code| Command::request(code).with_body(body.to_wire());
-    // Unlock with a probability of 1/3. The consumer stops relying on the lock before it sends the request, since the
-    // broker may release the lock even if the answer is lost.
+    // The consumer stops relying on the lock before it sends the request, since the broker may release the lock even if
+    // the answer is lost.
     if client.one_in(3) {
         client
             .model
@@ -49,7 +47,6 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     }
     let until_ms = now_ms() + LOCK_LEASE_MS;
     let answer = client.call(request(request::LOCK_BATCH_MQ)).await.ok()?;
-    // The answer lists the queues that were granted. Give up if there is none.
     LockBatchResponseBody::from_json(&answer.body)
         .unwrap()
         .lock_ok_mq_set

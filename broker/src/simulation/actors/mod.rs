@@ -1,6 +1,5 @@
-//! The workload of the broker simulation. An actor is an `async fn(Client) -> Option<()>` that plays a client or an
-//! operator: it sends requests, checks the answers, and records in the model (the expected state) what the broker has
-//! guaranteed. It returns `None` to give up, for example after a refusal or a lost connection.
+//! The workload. An actor is an `async fn(Client) -> Option<()>`: it sends requests, checks the answers, and records in
+//! the model what the broker has guaranteed.
 //!
 //! To add an actor, list it in [`ALL`]. State that must outlive one run of an actor goes into `ActorState`.
 
@@ -68,7 +67,6 @@ pub(super) const SET_UP: Actor = actor!(operators::set_up);
 /// Actors that run repeatedly after fault injection has ended, until all expected messages are delivered.
 pub(super) const FINAL_ACTORS: &[Actor] = &[actor!(transactions::answer_checks), actor!(drain)];
 
-/// State that actors keep between their runs.
 #[derive(Default)]
 pub(super) struct ActorState {
     resendable_drafts: Vec<producers::Draft>,
@@ -88,7 +86,6 @@ pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
         .collect()
 }
 
-/// How a consumer treats its messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConsumeStyle {
     /// Fetches small batches, and fails to process some messages.

@@ -1,6 +1,4 @@
-//! Actors (client tasks) of the broker simulation that change topics, groups, quotas and filters, as operators would.
-//! They record each outcome in the model, the expected state against which the brokers are checked. `None` means that
-//! an actor gave up.
+//! Actors that change topics, groups, quotas and filters, as operators would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +28,7 @@ use super::pulls::QueueReader;
 
 /// The group whose settings are changed and compared.
 const WATCHED_GROUP: &str = "Watched";
-/// How long a new master waits for the catalog (the cluster-wide metadata): the default of `catalogWaitMillis`.
+/// How long a new master waits for the catalog: the default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
 /// An offset that no queue reaches.
 pub(super) const BEYOND_THE_END: i64 = 1_000_000;
@@ -49,7 +47,7 @@ pub(super) struct OperatorState {
     possible_values: BTreeMap<&'static str, Vec<i64>>,
 }
 
-/// Builds a request that creates or updates a group. `setting` is an arbitrary value that can be read back.
+/// `setting` is an arbitrary value that can be read back.
 pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command {
     let group = SubscriptionGroupConfig {
         retry_max_times: RETRIES,
@@ -69,7 +67,7 @@ impl Client {
             .try_for_each(|answer| answer.ok().map(drop))
     }
 
-    /// Builds a request that creates or updates a topic. The number of read queues never decreases.
+    /// The number of read queues never decreases.
     fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
         let mut model = self.model.get();
         let counts = model
@@ -97,7 +95,6 @@ impl Client {
         Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
     }
 
-    /// Deploys a filter version, and attaches it to `FILTERED_GROUP` for both topics.
     async fn attach_filter(&self, version: i32) -> Option<()> {
         let header = FilterVersionRequest {
             name: "chosen",
@@ -119,7 +116,6 @@ impl Client {
         self.call_all(TOPICS.map(attach).into()).await
     }
 
-    /// Deletes or purges a topic, and records the attempt in the model.
     async fn delete_or_purge(&self, topic: &'static str, scope: RemovalScope) -> Outcome {
         let purge = Command::request(request::PURGE_TOPIC);
         let request = match scope {
@@ -192,8 +188,7 @@ impl Client {
     }
 }
 
-/// Creates the topics and groups, and attaches the filter. Does nothing if that is done, or if another actor is
-/// changing topics.
+/// Does nothing if the set is set up, or if another actor is changing topics.
 pub(super) async fn set_up(client: Client) -> Option<()> {
     let _guard = client
         .try_lock("topics")
@@ -207,8 +202,8 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
             .map(|group| group_request(group, 0)),
     );
     client.call_all(requests).await?;
-    // Start each group at offset 0. Skip this if the scenario adds this broker set (a master and its slaves) to a
-    // running cluster: it must then learn of the groups from the existing set.
+    // Start each group at offset 0. Skip this if the scenario adds this broker set to a running cluster: it must then
+    // learn of the groups from the existing set.
     if !client.scenario.joins_later {
         let commit_zero = |group| {
             QueueReader {
@@ -225,7 +220,6 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
     Some(())
 }
 
-/// Deletes a topic, or creates it, or changes the number of its queues.
 pub(super) async fn change_topic(mut client: Client) -> Option<()> {
     let _guard = client.try_lock("topics")?;
     let topic = client.rng.choice(TOPICS)?;
@@ -241,7 +235,6 @@ pub(super) async fn change_topic(mut client: Client) -> Option<()> {
         client
             .delete_or_purge(topic, RemovalScope::Everything)
             .await;
-        // Half of the time, leave the topic deleted.
         client.rng.bool().then_some(())?;
     }
     let queues = client.rng.i32(1..=client.scenario.max_queues);
@@ -281,7 +274,6 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
     Some(())
 }
 
-/// Deletes `RECREATED_GROUP`, or changes a setting of `WATCHED_GROUP`.
 pub(super) async fn change_group(mut client: Client) -> Option<()> {
     if client.one_in(4) {
         let header = DeleteSubscriptionGroupRequest {

@@ -1,7 +1,4 @@
-//! The producer actors (client tasks) of the broker simulation: plain, delayed, timed and priority sends, resends, and
-//! recalls (cancellations) of timed messages, or "timers". They record each outcome in the *model*, the test's record
-//! of whether each message must, may or must not be delivered. An actor returns `None` if it ends early, as after a
-//! failed request.
+//! The producers: plain, delayed, timed and priority sends, resends, and recalls.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -24,19 +21,18 @@ use crate::simulation::scenario::Selector;
 
 pub(super) const PRODUCER_GROUP: &str = "Producers";
 
-/// A message to send. Every attempt sends the same content. `number` is the message's index in the model.
+/// Every attempt sends the same content.
 #[derive(Clone)]
 pub(super) struct Draft {
     pub(super) number: usize,
     pub(super) unique_key: String,
-    /// For a half (transactional) message, whether its transaction will commit. `None` for other messages.
+    /// For a half message, whether its transaction will commit. `None` for other messages.
     pub(super) commits: Option<bool>,
     topic: &'static str,
     properties: Vec<(&'static str, String)>,
     body_len: usize,
 }
 
-/// The fields of a `SEND_OK` answer.
 pub(super) struct SendResult {
     pub(super) log_offset: i64,
     pub(super) queue_offset: i64,
@@ -124,7 +120,6 @@ impl Client {
             ..
         } = *draft;
         let (model, started_ms) = (self.model.clone(), now_ms());
-        // `effective_sends` counts the attempts that may have stored the message. A refusal or a successful recall decrements it.
         model.get().messages[number].effective_sends += 1;
         self.log_event(format!(
             "message {number} is sent to {topic} with {:.120}",
@@ -139,7 +134,6 @@ impl Client {
             message.effective_sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
             // After an acknowledgement the broker must deliver the message, unless its transaction will roll back.
-            // `promise` records that, with the time span in which it was stored.
             if commits != Some(false) {
                 message.promise = Some(started_ms..=now_ms());
             }

@@ -1,9 +1,6 @@
-//! The pull consumers of the broker simulation. Like standard RocketMQ consumers they pull, commit offsets, and send
-//! failed messages back for a retry. Each delivery is checked against the model (the expected state). `None` means that
-//! a consumer gave up, for example after a failed request.
+//! The pull consumers. Like stock consumers they pull, commit offsets, and send failed messages back for a retry.
 //!
-//! A `Flaky` consumer fails some messages at random, and a `Reliable` one fails none. Meanwhile a simulated operator
-//! deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`, and moves `PULL_GROUP` back.
+//! Meanwhile an operator deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`, and moves `PULL_GROUP` back.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +26,6 @@ use crate::simulation::now_ms;
 use super::ConsumeStyle;
 use super::operators::BEYOND_THE_END;
 
-/// A consumer group and the queue that it reads.
 #[derive(Clone, Copy)]
 pub(in crate::simulation) struct QueueReader<'t> {
     pub(in crate::simulation) group: &'static str,
@@ -40,7 +36,6 @@ pub(in crate::simulation) struct QueueReader<'t> {
 /// The offsets that a running consumer of `PULL_GROUP` has in memory, by topic and queue id.
 pub(super) type RunningOffsets = BTreeMap<(String, i32), i64>;
 
-/// Where a consumer takes its first offset from.
 #[derive(Clone, Copy)]
 enum Resume {
     AtStoredOffset,
@@ -116,7 +111,6 @@ impl Client {
         answer.ext.get("offset")?.parse().ok()
     }
 
-    /// Pulls once at `offset`, and checks that no purged message is returned.
     pub(in crate::simulation) async fn pull_at(
         &mut self,
         reader: QueueReader<'_>,
@@ -229,8 +223,6 @@ impl Client {
         }
     }
 
-    /// Records a delivery in the model. A flaky consumer sometimes fails to process the message, and sends it back for
-    /// a retry.
     async fn process_delivery(
         &mut self,
         QueueReader { group, topic, .. }: QueueReader<'_>,
@@ -278,7 +270,6 @@ impl Client {
     }
 }
 
-/// Consumes one batch as a flaky consumer, for a random group, topic and queue.
 pub(super) async fn pull(mut client: Client) -> Option<()> {
     let group = client
         .rng

@@ -1,10 +1,8 @@
-//! The POP ("receive") consumers of the broker simulation, which call the broker directly or as gRPC SDKs do through a
-//! proxy. *Flaky* consumers extend invisible times, request retries and abandon messages; *reliable* ones acknowledge
-//! everything. Consumers behind a proxy also lose answers.
+//! The receiving consumers, which call the broker directly or as gRPC SDKs do through a proxy. Flaky consumers extend
+//! invisible times, request retries and abandon messages. Consumers behind a proxy also lose answers.
 //!
-//! They check against the *model*, the simulation's expected state, that a message is not redelivered while it is
-//! invisible or after its acknowledgement, and that order is kept. An action returns `None` if it ended early, which is
-//! no test failure.
+//! They check that a message is not redelivered while it is invisible or after its acknowledgement, and that order is
+//! kept.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +36,6 @@ const DIRECT_DEADLINE_SLACK_MS: i64 = 10_000;
 /// The invisible time for reliable consumers, and for messages that the broker renews automatically.
 const LONG_INVISIBLE_MS: i64 = 2_000;
 
-/// Identifies a stored message within one consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct DeliveryKey {
     group: &'static str,
@@ -88,7 +85,6 @@ struct Consumer {
 }
 
 struct Delivery {
-    /// The message's index in the model.
     message_index: usize,
     key: DeliveryKey,
     handle: ReceiptHandle<'static>,
@@ -138,8 +134,6 @@ impl Consumer {
 }
 
 impl Client {
-    /// Sends one POP request, checks the answer, and records its deliveries in the model. Returns `None` if the request
-    /// does not succeed.
     async fn receive(
         &mut self,
         consumer: Consumer,
@@ -328,7 +322,6 @@ impl Client {
                     return None;
                 }
                 0 => return None,
-                // Ask for a retry in 100 ms.
                 1 => {
                     self.release_lease(&delivery);
                     return self
@@ -422,7 +415,6 @@ impl Client {
     /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.with_dedicated_connection().await?;
-        // A flaky consumer handles one batch. A reliable one goes on until a receive does not succeed.
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
@@ -451,7 +443,6 @@ impl Client {
     }
 }
 
-/// Runs a flaky consumer of a random group and topic. Groups that are listed twice are chosen twice as often.
 pub(super) async fn receive(mut client: Client) -> Option<()> {
     let consumer = Consumer {
         group: client.rng.choice([
@@ -472,7 +463,6 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
     client.run_consumer(consumer).await
 }
 
-/// Consumes the group's remaining messages with a reliable consumer, unless one is already running.
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {
     let _guard = client.try_lock(&format!("{group} {topic}"))?;
     client

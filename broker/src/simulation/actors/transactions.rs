@@ -1,8 +1,5 @@
-//! The transactional producers of the broker simulation. They send half messages, commit or roll them back, and answer
-//! the broker's transaction checks. To test deduplication, one message may be sent in several transactions.
-//!
-//! The *model* is the simulation's record of what must be delivered. A `Draft` is a message that is registered there
-//! but not sent yet. A function returns `None` if the producer gave up, for example after a failed request.
+//! The transactional producers. They send half messages, commit or roll them back, and answer the broker's transaction
+//! checks. To test deduplication, one message may be sent in several transactions.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -25,9 +22,7 @@ const TRANSACTION_INDEX_PROPERTY: &str = "transaction";
 
 /// A stored half message, or the copy that the broker appends when it checks the transaction.
 pub(super) struct HalfMessage {
-    /// The message's index in the model.
     number: usize,
-    /// The planned outcome: commit if true, otherwise roll back.
     commits: bool,
     log_offset: i64,
     queue_offset: i64,

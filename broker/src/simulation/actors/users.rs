@@ -1,8 +1,5 @@
-//! An actor (client task) of the broker simulation that creates and deletes users, and sends requests signed as them. A
-//! master must admit every created user and refuse every deleted user. Users are numbered, and no number is reused.
-//!
-//! The *model* is the simulation's expected state. An action returns `None` if it ended early, which is no test
-//! failure.
+//! An actor that creates and deletes users, and sends requests signed as them. A master must admit every created user
+//! and refuse every deleted user. Users are numbered, and no number is reused.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -79,8 +76,7 @@ impl Client {
         let request = Command::request_with(request::GET_TOPIC_CONFIG, &header);
         let answer = self.call_as(&name_of(number), request).await.0?;
         self.is_at_master().then_some(())?;
-        // A master that is still loading the catalog (the cluster-wide metadata) refuses requests before it
-        // authenticates them.
+        // A master that is still loading the catalog refuses requests before it authenticates them.
         if RefusalKind::of(&answer) == Some(RefusalKind::NotMaster) {
             return None;
         }
@@ -100,7 +96,6 @@ impl Client {
         Some(())
     }
 
-    /// Checks the logins of all users whose number is at least `first`.
     async fn check_logins_from(&self, first: usize) -> Option<()> {
         let numbers = first..self.model.get().actor_state.users.len();
         join_all(numbers.map(|number| self.check_login(number)))
@@ -110,7 +105,6 @@ impl Client {
     }
 }
 
-/// Deletes a recent user or creates a new one, and then checks the logins of the recent users.
 pub(super) async fn change(mut client: Client) -> Option<()> {
     (client.scenario.access == Access::Users).then_some(())?;
     let count = client.model.get().actor_state.users.len();

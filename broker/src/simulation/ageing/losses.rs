@@ -1,13 +1,11 @@
-//! Archive losses in the retention ("ageing") phase of the broker simulation. A segment is a part of a topic, stored as
-//! one archive object and listed by a record in the journal (the broker's metadata log). Here a segment loses its
-//! object, its journal record or both, and a simulated operator follows `docs/reference/recovery.md`.
+//! Losses in the archive. A segment loses its object, its journal record or both, and an operator follows
+//! `docs/reference/recovery.md`.
 //!
 //! The operator's remedy for a lost object is `mqadmin archive adopt` (`adopt_archive`). If the object was put back
 //! first, its messages are readable again. If it is still missing, the master counts its messages as lost, and readers
 //! skip them.
 //!
-//! The archive is the brokers' long-term object storage. `broker_set()` is the simulated master with its slaves. Two
-//! models hold the expected state: `self.model` knows which messages must still be readable, and the broker set's
+//! Two models hold the expected state: `self.model` knows which messages must still be readable, and the broker set's
 //! `model` knows up to which offset the commit log was deleted (`expiry.log_offset`).
 
 use minimq_archive::Segment;
@@ -27,7 +25,7 @@ use super::model::{Message, ReadOutcome};
 use super::requests::{self, TOPIC};
 
 impl Ageing<'_> {
-    /// Deletes the object of a random segment, corrupts its journal record, or both. For a deleted object, the operator
+    /// Deletes the object of a random segment, damages its journal record, or both. For a deleted object, the operator
     /// then restores a copy or accepts the loss.
     pub(super) fn lose_segment(&mut self) {
         self.wait_until_archived();
@@ -36,7 +34,6 @@ impl Ageing<'_> {
         faults::delete_old_files(self.broker_set());
         let segments = self.broker_set().archive.get().segments_of(TOPIC);
         // Choose among the segments that start in the deleted part of the commit log, and the first one after them.
-        // `from..to` is a segment's range of commit log offsets.
         let log_start = self.broker_set().model.get().expiry.log_offset;
         let count = 1 + segments.partition_point(|segment| segment.from < log_start);
         let Some(segment) = self.rng.choice(segments.into_iter().take(count)) else {
@@ -45,10 +42,9 @@ impl Ageing<'_> {
         let name = self.broker_set().archive.get().object_name(TOPIC, &segment);
         let objects = self.broker_set().archive.get().objects.clone();
         let saved_object = objects.object(&name);
-        // Corrupt the journal record only on a standalone master: a replica would have an intact copy.
+        // Damage the journal record only on a standalone master: a replica would have an intact copy.
         let is_record_lost = self.broker_set().scenario.topology == Topology::LoneMaster
             && self.corrupt_journal_record(&segment);
-        // Sometimes only the record is lost, and the object stays.
         if is_record_lost && self.rng.u8(..4) == 0 {
             return;
         }
@@ -70,16 +66,16 @@ impl Ageing<'_> {
         }
     }
 
-    /// Corrupts the journal record that lists `segment`, and runs the journal repair. Returns false if no such record
-    /// is found in the log.
+    /// Damages the journal record that lists `segment`, and runs the journal repair. Returns false if no such record is
+    /// found in the log.
     fn corrupt_journal_record(&mut self, segment: &Segment) -> bool {
-        // The audit would take a record that is corrupted before it has read it for a gap in the journal's queue.
+        // The audit would take a record that is damaged before it has read it for a gap in the journal's queue.
         let audited_end = self.broker_set().audit.position() as u64;
         let host = &mut self.broker_set().hosts[0];
         let Some(at) = find_listing_record(host, segment).filter(|at| *at < audited_end) else {
             return false;
         };
-        // Flush first: recovery may mistake corruption in unflushed data for the end of the log.
+        // Flush first: recovery may mistake damage in unflushed data for the end of the log.
         host.flush();
         host.kill();
         host.corrupt_log(at + 1);
@@ -141,7 +137,6 @@ impl Ageing<'_> {
             .archived
             .segments(TOPIC);
         let archive = self.broker_set().archive.clone();
-        // Polls until the closure returns `None`. The text is the panic message for a timeout.
         self.world.poll_until_done(self.set_index, |_| {
             let archive = archive.get();
             let mut names = listed
@@ -183,6 +178,6 @@ fn find_listing_record(host: &Host, segment: &Segment) -> Option<u64> {
         }
         Ok(())
     });
-    // The scan may fail on corruption that was injected earlier.
+    // The scan may fail on damage that was injected earlier.
     scanned.ok().and(found)
 }

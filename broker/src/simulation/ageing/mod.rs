@@ -1,16 +1,8 @@
 //! The last phase of a broker simulation run, which tests retention by letting months pass for one topic. It runs
 //! alone, because the jumps in time would expire the locks and invisible times of the other simulated clients.
 //!
-//! The phase plays random *episodes* on one broker set (a master and its slaves). Each sends messages, causes an event
-//! such as a clock jump, and checks what can still be read. Some runs use an *archive*: object storage that keeps
-//! messages after the commit log has deleted them.
-//!
-//! | module | contents |
-//! |---|---|
-//! | `times` | episodes in which time passes, clocks jump, and expired messages are recovered |
-//! | `losses` | episodes with lost archive objects and corrupt metadata |
-//! | `requests` | the requests to the broker |
-//! | `model` | which messages must be readable, and which must have expired |
+//! The phase plays random *episodes* on one broker set. Each sends messages, causes an event such as a clock jump, and
+//! checks what can still be read.
 
 mod losses;
 mod model;
@@ -44,7 +36,6 @@ struct Ageing<'w> {
     max_behind_ms: i64,
 }
 
-/// Creates the topic, plays the episodes, and finally lets all messages expire.
 pub(super) fn run(world: &mut World, set_index: usize) {
     let uses_archive = world.sets[set_index].scenario.uses_archive;
     let mut ageing = Ageing {
@@ -103,7 +94,6 @@ impl Ageing<'_> {
         }
     }
 
-    /// Repeats a request until the master acknowledges it.
     fn call(&mut self, request: &Command) {
         self.world.retry_at_master(self.set_index, |client| {
             let answer = client.call(request.clone());
@@ -127,7 +117,6 @@ impl Ageing<'_> {
         self.call(request);
     }
 
-    /// Restarts a broker, hands the master role over, or replaces a broker. Then heals all faults.
     fn inject_fault(&mut self) {
         match self.rng.u8(..4) {
             0 => faults::hand_over(self.broker_set()),
@@ -171,7 +160,6 @@ impl Ageing<'_> {
         faults::delete_old_files(self.broker_set());
     }
 
-    /// Pulls each message, and panics if the broker skips one that must still be readable.
     fn read_and_check(&mut self) {
         read_and_check(self.world, self.set_index, &mut self.model);
     }

@@ -1,5 +1,4 @@
-//! The expected state for the retention ("ageing") phase of the broker simulation: which messages of the test topic
-//! must be readable, and which must have expired.
+//! Which messages of the ageing topic must be readable, and which must have expired.
 //!
 //! The simulation ages messages by *jumping* ahead in time. `now_ms` excludes these jumps, and `time_with_jumps_ms`
 //! includes them. The simulation also sets brokers' clocks wrong, which affects neither.
@@ -14,7 +13,6 @@ pub(super) const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// How late a message may expire. A master checks an archived topic's retention once an hour.
 pub(super) const MAX_LATENESS_MS: i64 = HOUR_MS + MINUTE_MS;
 
-/// A message's position, from the answer to its send.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
     pub(super) queue_id: i32,
@@ -22,7 +20,6 @@ pub(super) struct Position {
     pub(super) log_offset: i64,
 }
 
-/// The result of pulling at a message's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadOutcome {
     Found,
@@ -50,7 +47,6 @@ pub(super) struct RetentionModel {
     pub(super) messages: Vec<Message>,
     /// Number of failed sends, each of which may have stored a message that is not in `messages`.
     pub(super) failed_sends: usize,
-    /// The sum of all jumps in time.
     total_jump_ms: i64,
     /// The latest store time that a wrong clock may have given to a message.
     latest_wrong_store_time_ms: i64,

@@ -1,5 +1,4 @@
-//! The requests of the retention ("ageing") phase of the broker simulation: creating its topic, sending, probing
-//! whether messages are still readable, and recovering expired messages. `None` means that a request failed.
+//! The requests of the ageing phase.
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
@@ -85,7 +84,6 @@ pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option
     outcomes.into_iter().collect()
 }
 
-/// Pulls one message. The outcome says whether the broker returned it, moved the consumer past it, or did neither.
 async fn read(client: &Client, position: Position) -> Option<ReadOutcome> {
     let header = PullMessageRequest {
         consumer_group: INSPECTOR_GROUP,

@@ -1,8 +1,5 @@
-//! Time-related steps of the broker simulation's retention ("ageing") test: time passes, wall clocks jump ("step"), and
-//! an operator recovers expired messages. No step may make a message expire early.
-//!
-//! `self.set()` is the simulated broker set (a master and its slaves), and `self.model` predicts which messages must
-//! still be readable.
+//! Episodes in which time passes, wall clocks jump ("step"), and an operator recovers expired messages. No step may
+//! make a message expire early.
 
 use std::time::Duration;
 
@@ -43,7 +40,6 @@ impl Ageing<'_> {
         self.model.retention_ms() * self.rng.i64(2..10)
     }
 
-    /// Advances the time to five minutes before the oldest message expires.
     pub(super) fn approach_expiry(&mut self) {
         self.wait_until_archived();
         self.inject_fault();

@@ -1,5 +1,4 @@
-//! Faults of the cluster simulation that hit a whole broker set (a master and its slaves), or the name servers, which
-//! hold the catalog (the cluster-wide metadata).
+//! Faults that hit a whole broker set, or the name servers.
 
 use minimq_store::io::SimulatedDisk;
 
@@ -36,7 +35,6 @@ pub(super) struct Backup {
     taken_ms: i64,
 }
 
-/// Picks and logs the end time of an outage, and returns it.
 fn pick_outage_end(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
     let until_ms = now_ms() + run.world.rng.i64(0..max_ms);
     log_event(format_args!("{what} until {until_ms} ms"));
@@ -79,7 +77,6 @@ pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
     run.spawn_work(other, host, DELETE);
 }
 
-/// Makes the name servers unreachable for all brokers and clients.
 fn cut_off_all(run: &mut ClusterRun) {
     let until_ms = pick_outage_end(run, "the catalog is away", MAX_OUTAGE_MS / 4);
     let nodes = BROKERS.chain([CLIENTS]).map(|node| (node, until_ms));

@@ -1,6 +1,4 @@
-//! Reproduces `mqadmin cluster init` and `cluster join` in the cluster simulation. These commands build the catalog
-//! (the cluster-wide metadata on the name servers) from the settings of the broker sets, and make each set follow it.
-//! Merging conflicting settings is not simulated. `None` means that a request failed.
+//! Reproduces `mqadmin cluster init` and `cluster join`. Merging conflicting settings is not simulated.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +25,7 @@ fn kind_of(key: &str) -> Kind {
 ///
 /// - If no set has applied a catalog yet, the first set's local settings (`own`) are taken.
 /// - Otherwise the catalog is being rebuilt, and the newest of `existing` and the sets' copies of it is taken, without
-///   its tombstones (the entries that record deletions).
+///   its tombstones.
 fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, Opaque> {
     let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
     let newest = sets
@@ -132,7 +130,6 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
     for master in masters {
         master.join().await?;
     }
-    // Tell the model (the expected state) that the catalog exists, and that its latest loss is repaired.
     let mut model = masters[0].model.get();
     model.is_initialized = true;
     if let Some(loss) = model.losses.last_mut() {

@@ -1,21 +1,12 @@
-//! Simulates a cluster of two broker sets (each a master with its slaves) that share a catalog, the cluster-wide
-//! metadata on the name servers. Operators change the catalog through either set while the other is down, disconnected
-//! or failing over.
+//! Simulates two broker sets that share a catalog. Operators change it through either set while the other is down,
+//! disconnected or failing over.
 //!
-//! Time advances in *ticks*. `cluster init` creates the catalog, or rebuilds it after a loss. A deleted topic leaves
-//! a *tombstone* in it. Tasks return `None` if a request did not succeed.
+//! `cluster init` creates the catalog, or rebuilds it after a loss.
 //!
 //! Brokers apply catalog changes with a delay, so the checks must know how stale an answer may be. The model tracks
 //! this for each *term* of a broker, a period without a restart or a role change. The term's *horizon* is a point in
 //! time: a broker that serves requests must have applied all changes that were acknowledged before it. A horizon of 0
 //! requires nothing.
-//!
-//! | module | contents |
-//! |---|---|
-//! | `settings`, `topics`, `init` | the requests of operators and producers, and their checks |
-//! | `scaling` | removing a topic from a set and retiring a set, with pending transactions and timers |
-//! | `faults` | faults of whole sets and of the name servers |
-//! | `model` | the expected state |
 
 mod faults;
 mod init;
@@ -57,7 +48,6 @@ struct Operator {
 }
 
 impl Operator {
-    /// The connected broker's current term, or `None` if it is down.
     fn term(&self) -> Option<RoleTerm> {
         self.model.get().terms.get(&self.client.node()).copied()
     }
@@ -87,7 +77,6 @@ struct ClusterRun {
     backup: Option<faults::Backup>,
     /// The task of the latest `cluster init`.
     init: Option<JoinHandle<Option<()>>>,
-    /// All workload tasks started so far.
     tasks: Vec<JoinHandle<Option<()>>>,
 }
 
@@ -156,7 +145,6 @@ impl ClusterRun {
     fn run_workload_with_faults(&mut self) {
         self.world.tick_length = BUSY_TICK;
         let rng = &mut self.world.rng;
-        // Each seed enables about half of the faults.
         let broker_faults = Vec::from_iter(BROKER_FAULTS.into_iter().filter(|_| rng.bool()));
         let cluster_faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
         for _ in 0..BUSY_TICKS {
@@ -287,9 +275,8 @@ impl ClusterRun {
         }
     }
 
-    /// Makes a set miss a topic deletion, and then sends to it. The send comes after the tombstone's grace period (the
-    /// time after a deletion in which new messages are still deleted with the topic). Random faults rarely produce this
-    /// case, and later deletions would hide its effects.
+    /// Makes a set miss a topic deletion, and then sends to it. The send comes after the tombstone's grace period.
+    /// Random faults rarely produce this case, and later deletions would hide its effects.
     fn simulate_missed_deletion(&mut self) {
         let set = self.any_set();
         // This disconnects the set from the catalog, and also starts the deletion at the other set.
@@ -369,7 +356,6 @@ impl ClusterRun {
         });
     }
 
-    /// Repeats some work at the master until it succeeds.
     #[track_caller]
     fn retry_at_master(
         &mut self,
@@ -422,12 +408,7 @@ impl ClusterRun {
         self.world.tick();
     }
 
-    /// Updates the model's record of a broker's term. Returns whether a new term has begun, through a start or a role
-    /// change.
-    ///
-    /// A term has two horizons. `initial_horizon_ms` is what the broker waits to reach before it begins to serve.
-    /// `followed_horizon_ms` starts at 0, and `pass_tick` advances it once the broker has been able to follow the
-    /// catalog for a while.
+    /// Returns whether a new term has begun.
     fn update_term(&self, set: usize, host: usize) -> bool {
         let set = &self.world.sets[set];
         let host = &set.hosts[host];

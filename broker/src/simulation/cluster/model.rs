@@ -1,9 +1,5 @@
 //! The expected state of the cluster simulation. From the answers that operators and producers got, it derives which
 //! settings a broker may report and which messages must survive.
-//!
-//! The name servers hold the *catalog* (the cluster-wide metadata). Each broker *set* (a master and its slaves) follows
-//! it, applying its changes with a lag. A broker's *horizon* is a point in time: the broker must have applied every
-//! change that was acknowledged before it. Deleting a topic on all sets leaves a *tombstone* in the catalog.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +51,6 @@ impl Attempt {
     }
 }
 
-/// An operator's request to change a setting.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) setting: Setting,
@@ -90,7 +85,6 @@ pub(super) struct CatalogLoss {
     pub(super) rebuilt_ms: i64,
 }
 
-/// A period in which a broker runs without a restart or a role change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoleTerm {
     pub(super) started_ms: i64,

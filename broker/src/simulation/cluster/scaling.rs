@@ -1,7 +1,7 @@
-//! The scale-in phase of the cluster simulation. An operator removes a topic's queue from a broker set (a master and
-//! its slaves), while transactions and timers are pending there and its brokers fail. The steps are those of `mqadmin`:
-//! close the queue for sends, wait until the set reports no remaining messages, and remove the queue. By then the
-//! consumer group must have every message.
+//! The scale-in phase of the cluster simulation. An operator removes a topic's queue from a broker set, while
+//! transactions and timers are pending there and its brokers fail. The steps are those of `mqadmin`: close the queue
+//! for sends, wait until the set reports no remaining messages, and remove the queue. By then the consumer group must
+//! have every message.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,6 @@ enum RemovalMethod {
     DrainAndRetire,
 }
 
-/// The messages acknowledged to producers, those delivered to the group, and the open transactions.
 #[derive(Default)]
 pub(super) struct Traffic {
     last_message_number: usize,
@@ -94,8 +93,7 @@ impl ClusterRun {
 }
 
 impl Operator {
-    /// Creates the topic and the group, sends two timed messages, and opens two transactions. In all methods of
-    /// `Operator`, `None` means that the step failed and will be retried.
+    /// Creates the topic and the group, sends two timed messages, and opens two transactions.
     async fn send_pending_messages(mut self) -> Option<()> {
         for request in [
             topic_request(TOPIC),
@@ -113,7 +111,7 @@ impl Operator {
         Some(())
     }
 
-    /// Sends a message whose body is the next sequence number. Returns that number and the broker's answer.
+    /// Returns the message's number and the broker's answer.
     async fn send_numbered(
         &self,
         sys_flag: i32,
@@ -243,7 +241,6 @@ impl Operator {
         .await
     }
 
-    /// Edits the entries of this set and of `TOPIC` in the catalog, the cluster-wide metadata on the name servers.
     async fn edit_entries(&self, edit: impl FnOnce(&mut SetEntry, &mut TopicEntry)) -> Option<()> {
         let name = self.client.scenario.name;
         let content = self.read_catalog().await?;

@@ -1,7 +1,6 @@
-//! The settings workload of the cluster simulation. For each kind of entry in the catalog (the cluster-wide metadata),
-//! it picks one `Setting` and treats it as a register that holds a number. Simulated operators write a setting through
-//! any broker, read it from any other, and check the value against the history of writes. A "set" is a broker set: a
-//! master and its slaves.
+//! The settings workload of the cluster simulation. For each kind of entry in the catalog, it picks one `Setting` and
+//! treats it as a register that holds a number. Simulated operators write a setting through any broker, read it from
+//! any other, and check the value against the history of writes.
 
 use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;
@@ -111,7 +110,6 @@ impl Operator {
             .await
     }
 
-    /// Writes a setting, and records the attempt in the history. Returns `None` unless it was acknowledged.
     pub(super) async fn change(&self, setting: Setting, value: i64) -> Option<()> {
         let index = self.model.get().writes.len();
         self.model.get().writes.push(Write {
@@ -128,7 +126,7 @@ impl Operator {
         (outcome == Outcome::Acknowledged).then_some(())
     }
 
-    /// Sends the change and returns its outcome, or `None` if a preparatory step failed.
+    /// `None` if a preparatory step failed.
     async fn write(&self, setting: Setting, value: i64) -> Option<Outcome> {
         let request = match (setting, value) {
             // `SETS_FIELD` lists the sets whose queue counts the request changes. Leaving it empty changes only the
@@ -175,7 +173,6 @@ impl Operator {
         Some(self.client.call(request).await.outcome())
     }
 
-    /// Deploys a filter version, and returns the request that attaches it.
     async fn prepare_attachment(&self, value: i64) -> Option<Command> {
         let version = filter_version(value);
         let deploy = Command::request_with(
@@ -258,12 +255,11 @@ impl Operator {
             .then_some(())
     }
 
-    /// Reads a setting from the broker. Returns `None` if the broker is not serving requests.
+    /// Returns `None` if the broker is not serving requests.
     async fn read(&self, setting: Setting) -> Option<i64> {
         let client = &self.client;
         let read_topic =
             Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", PERMANENT_TOPIC);
-        // An arm's `None` means that the setting is unset, while `return None` and `?` mean that the read failed.
         let value = match setting {
             Setting::Attribute(key) => {
                 let topic =
@@ -331,7 +327,6 @@ impl Operator {
         Some(value.unwrap_or(Setting::ABSENT))
     }
 
-    /// Reads and checks the values of [`Setting::all`].
     pub(super) async fn read_all(&self) -> Option<Vec<i64>> {
         let term = self.term();
         let read = |setting| async move {
@@ -361,11 +356,9 @@ impl Operator {
         values
     }
 
-    /// Panics unless the history of writes allows a read to return `value`. Brokers apply writes with a lag, so only
-    /// the writes acknowledged before a certain time, the broker's *horizon*, must be visible.
+    /// Panics unless the history of writes allows a read to return `value` at the broker's horizon.
     ///
-    /// `term` is the broker's period without restart or role change in which the read started. If that period has
-    /// ended, no write is required to be visible.
+    /// `term` is the one in which the read started. If it has ended, no write is required to be visible.
     pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));

@@ -1,13 +1,8 @@
-//! The topic workload of the cluster simulation. Creates and deletes topics on one broker set (a master and its slaves)
-//! or on both, `a` and `b`, sends to them, and checks that the right messages survive.
+//! The topic workload of the cluster simulation. Creates and deletes topics on one broker set or on both, `a` and `b`,
+//! sends to them, and checks that the right messages survive.
 //!
-//! An `Operator` is a simulated client that is connected to one broker; `client.scenario.name` is that broker's set. It
-//! records its requests in the *model*, the expected state. A method returns `None` if a request failed.
-//!
-//! Brokers apply metadata changes with a lag, so a broker may rightly accept a message for a topic that was just
-//! deleted. The checks allow for that with the broker's *horizon*: it must have applied all changes that were
-//! acknowledged before that time. The model derives the horizon from the broker's *term*, its current period without a
-//! restart or role change.
+//! A broker may rightly accept a message for a topic that was just deleted. The checks allow for that with the broker's
+//! horizon.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +65,6 @@ pub(super) fn number_of(message: &MessageView) -> usize {
 }
 
 impl Operator {
-    /// Creates every topic on the connected broker's set.
     pub(super) async fn create_all_topics(&self) -> Option<()> {
         for topic in all_topics() {
             self.client.call(topic_request(topic)).await.ok()?;
@@ -88,7 +82,7 @@ impl Operator {
         Some(())
     }
 
-    /// Deletes a random topic: on the connected set only, or on all sets by a tombstone in the cluster's metadata.
+    /// Deletes a random topic: on the connected set only, or on all sets by a tombstone.
     pub(super) async fn delete_topic(mut self) -> Option<()> {
         let topic = self.client.rng.choice(TRANSIENT_TOPICS)?;
         let set = self.client.one_in(3).then_some(self.client.scenario.name);
@@ -115,8 +109,7 @@ impl Operator {
         join_all(sends).await.into_iter().collect()
     }
 
-    /// Sends a message whose body is its index in the model, and records the attempt there. `horizon_ms` and
-    /// `log_offset` are filled in after the answer.
+    /// The message's body is its number.
     pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
         let (set, term) = (self.client.scenario.name, self.term());
         let number = self.model.get().messages.len();
@@ -138,8 +131,8 @@ impl Operator {
         let term = term.filter(|_| !answer.ext.contains(FORWARDED));
         let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
         self.model.get().messages[number].horizon_ms = horizon_ms;
-        // The answer shows whether the broker considers its set drained (closed for sends): this refusal means yes, and
-        // an acknowledgement means no. `check` asserts that the drain commands so far allow that state.
+        // The answer shows whether the broker considers its set drained: this refusal means yes, and an acknowledgement
+        // means no. `check` asserts that the drain commands so far allow that state.
         if answer.remark().contains("is draining") {
             self.check(Setting::Drained(set), Setting::PRESENT, term);
         }
@@ -151,7 +144,6 @@ impl Operator {
         Some(())
     }
 
-    /// Sends a message, and commits offset 1 for [`GROUP`].
     pub(super) async fn consume_first_message(&self) -> Option<()> {
         self.send(PERMANENT_TOPIC).await?;
         let reader = QueueReader {

@@ -23,7 +23,6 @@ use crate::simulation::{Shared, log_event};
 
 use super::address_of;
 
-/// The folder of the Raft log on the simulated disk.
 const RAFT_FOLDER: &str = "/raft";
 const SLOW_SYNC_POLL: Duration = Duration::from_millis(10);
 
@@ -192,7 +191,6 @@ impl NameServer {
         self.restore(self.disk.cut(|| rng.bool()));
     }
 
-    /// Kills it, and gives it an empty disk.
     pub(in crate::simulation) fn wipe(&mut self) {
         self.restore(empty_disk());
     }
@@ -201,7 +199,6 @@ impl NameServer {
         disk_after_kill(&self.disk)
     }
 
-    /// Kills it, and gives it this disk.
     pub(in crate::simulation) fn restore(&mut self, disk: SimulatedDisk) {
         self.end_process();
         self.disk = disk;

@@ -65,7 +65,6 @@ impl Episode {
         longest_gap_ms
     }
 
-    /// Asserts which broker is master, and which brokers are in sync, according to the name servers.
     #[track_caller]
     fn assert_roles<const N: usize>(&mut self, master: i64, in_sync: [i64; N]) {
         let committed = self.broker_set().committed();
