@@ -149,18 +149,7 @@ impl<T: Section> Config<T> {
         clock: Clock,
     ) -> Result<Self, ConfigError> {
         let mut values = T::default();
-        let mut explicit_keys: HashMap<&'static str, Origin> = HashMap::new();
-        let mut unknown: Vec<(String, String)> = Vec::new();
-        let mut effective: Vec<(Option<&'static Key>, RawSetting)> = Vec::new();
-        // Parse only the last value of each key. An invalid value that is overridden is not an error.
-        for setting in ordered {
-            let key = find_key::<T>(&setting.key);
-            let name = |key: Option<&'static Key>, setting: &RawSetting| {
-                key.map_or(setting.key.clone(), |key| key.name.to_owned())
-            };
-            effective.retain(|(other_key, other)| name(*other_key, other) != name(key, &setting));
-            effective.push((key, setting));
-        }
+        let mut effective = last_of_each_key::<T>(ordered);
         let mut problems =
             sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
         expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
@@ -172,108 +161,39 @@ impl<T: Section> Config<T> {
         {
             let _ = values.set("aclFile", &file.to_string_lossy(), Reading::Start);
         }
-        // Apply each setting. `key` is `None` if the key is unknown.
-        for (
-            key,
-            RawSetting {
-                key: key_as_written,
-                value,
-                origin,
-            },
-        ) in effective
-        {
-            // An unknown or ignored key is an error if it asks for durability or security. Otherwise it only causes a
-            // warning.
-            if key.is_none_or(|key| key.ignored.is_some())
-                && let Some(expected) = safety::rejection_reason(&key_as_written, &value)
-            {
-                problems.push(Problem {
-                    origin,
-                    value: mask_if_secret(&key_as_written, &value),
-                    key: key_as_written,
-                    expected,
-                });
-                continue;
-            }
-            let Some(key) = key else {
-                let key = key_as_written.clone();
-                warnings.push(match adapted::replacement_advice(&key) {
-                    Some(reason) => Warning::Literal {
-                        origin,
-                        key,
-                        reason,
-                    },
-                    None => Warning::Unknown {
-                        origin,
-                        key,
-                        similar: most_similar::<T>(&key_as_written),
-                    },
-                });
-                let value = mask_if_secret(&key_as_written, &value);
-                unknown.push((key_as_written, value));
-                continue;
-            };
-            if let Some(reason) = key.ignored {
-                warnings.push(Warning::Ignored {
-                    origin: origin.clone(),
-                    key: key.name,
-                    reason,
-                });
-            }
-            // Parse the value, after clamping it where RocketMQ does so. A remark about clamping or syntax becomes a
-            // warning, or part of the error if parsing fails.
-            let (effective_value, remark) = match adapted::clamped(key.name, &value) {
-                Some(clamped) => (clamped.value, Some(clamped.reason)),
-                None => (value.as_str(), literal_syntax_warning(&value)),
-            };
-            match (
-                values.set(key.name, effective_value, Reading::Start),
-                remark,
-            ) {
-                (Err(mut expected), _) => {
-                    expected.extend(remark.into_iter().flat_map(|reason| ["; ", reason]));
-                    problems.push(problem(key, &value, expected, origin.clone()));
-                }
-                (Ok(_), Some(reason)) => warnings.push(Warning::Literal {
-                    origin: origin.clone(),
-                    key: key.name.to_owned(),
-                    reason,
-                }),
-                (Ok(_), None) => {}
-            }
-            explicit_keys.insert(key.name, origin);
+        let mut loader = Loader {
+            values,
+            explicit_keys: HashMap::new(),
+            unknown: Vec::new(),
+            warnings,
+            problems,
+        };
+        for (key, setting) in effective {
+            loader.apply(key, setting);
         }
-        // Compute the derived defaults, and validate the values as a whole.
-        if problems.is_empty() {
-            values.derive(&|name| explicit_keys.contains_key(name));
-            if let Err(invalid) = validate(&mut values) {
-                let origin = explicit_keys
-                    .get(invalid.key)
-                    .cloned()
-                    .unwrap_or(Origin::Default);
-                problems.push(validation_problem(&values, invalid, origin));
-            }
+        if loader.problems.is_empty() {
+            loader.derive_and_validate(validate);
         }
-        if !problems.is_empty() {
-            return Err(ConfigError::Values(problems));
+        if !loader.problems.is_empty() {
+            return Err(ConfigError::Values(loader.problems));
         }
         let version = Version {
             timestamp_ms: clock.now_ms(),
             counter: 0,
         };
         let state = State {
-            explicit_keys,
+            explicit_keys: loader.explicit_keys,
             overridden_at_start: HashMap::new(),
             overlaid: HashMap::new(),
-            unknown,
+            unknown: loader.unknown,
             save_path: sources.file().map(PathBuf::from),
             version,
         };
         Ok(Self {
-            values: ArcSwap::from_pointee(values),
+            values: ArcSwap::from_pointee(loader.values),
             state: Mutex::new(state),
             validate,
-            warnings,
+            warnings: loader.warnings,
             clock,
         })
     }
@@ -613,6 +533,116 @@ impl<T: Section> std::fmt::Debug for Config<T> {
             .field("version", &self.version())
             .finish_non_exhaustive()
     }
+}
+
+/// What the settings that were applied so far have produced.
+struct Loader<T> {
+    values: T,
+    explicit_keys: HashMap<&'static str, Origin>,
+    unknown: Vec<(String, String)>,
+    warnings: Vec<Warning>,
+    problems: Vec<Problem>,
+}
+
+impl<T: Section> Loader<T> {
+    /// `key` is `None` if the setting's key is unknown.
+    fn apply(&mut self, key: Option<&'static Key>, setting: RawSetting) {
+        // An unknown or ignored key is an error if it asks for durability or security. Otherwise it only causes a
+        // warning.
+        if key.is_none_or(|key| key.ignored.is_some())
+            && let Some(expected) = safety::rejection_reason(&setting.key, &setting.value)
+        {
+            let value = mask_if_secret(&setting.key, &setting.value);
+            self.problems.push(Problem {
+                origin: setting.origin,
+                key: setting.key,
+                value,
+                expected,
+            });
+            return;
+        }
+        match key {
+            Some(key) => self.set_known(key, &setting.value, setting.origin),
+            None => self.keep_unknown(setting),
+        }
+    }
+
+    fn keep_unknown(&mut self, RawSetting { key, value, origin }: RawSetting) {
+        self.warnings.push(match adapted::replacement_advice(&key) {
+            Some(reason) => Warning::Literal {
+                origin,
+                key: key.clone(),
+                reason,
+            },
+            None => Warning::Unknown {
+                origin,
+                key: key.clone(),
+                similar: most_similar::<T>(&key),
+            },
+        });
+        let value = mask_if_secret(&key, &value);
+        self.unknown.push((key, value));
+    }
+
+    fn set_known(&mut self, key: &'static Key, value: &str, origin: Origin) {
+        if let Some(reason) = key.ignored {
+            self.warnings.push(Warning::Ignored {
+                origin: origin.clone(),
+                key: key.name,
+                reason,
+            });
+        }
+        // A remark about clamping or syntax becomes a warning, or part of the error if parsing fails.
+        let (effective_value, remark) = match adapted::clamped(key.name, value) {
+            Some(clamped) => (clamped.value, Some(clamped.reason)),
+            None => (value, literal_syntax_warning(value)),
+        };
+        let parsed = self.values.set(key.name, effective_value, Reading::Start);
+        match (parsed, remark) {
+            (Err(mut expected), _) => {
+                expected.extend(remark.into_iter().flat_map(|reason| ["; ", reason]));
+                self.problems
+                    .push(problem(key, value, expected, origin.clone()));
+            }
+            (Ok(_), Some(reason)) => self.warnings.push(Warning::Literal {
+                origin: origin.clone(),
+                key: key.name.to_owned(),
+                reason,
+            }),
+            (Ok(_), None) => {}
+        }
+        self.explicit_keys.insert(key.name, origin);
+    }
+
+    fn derive_and_validate(&mut self, validate: Finish<T>) {
+        let explicit_keys = &self.explicit_keys;
+        self.values.derive(&|name| explicit_keys.contains_key(name));
+        if let Err(invalid) = validate(&mut self.values) {
+            let origin = explicit_keys
+                .get(invalid.key)
+                .cloned()
+                .unwrap_or(Origin::Default);
+            self.problems
+                .push(validation_problem(&self.values, invalid, origin));
+        }
+    }
+}
+
+/// The last setting of each key, with the key's declaration if it is known. Only these are parsed, so an invalid value
+/// that is overridden is not an error.
+fn last_of_each_key<T: Section>(
+    ordered: Vec<RawSetting>,
+) -> Vec<(Option<&'static Key>, RawSetting)> {
+    let mut effective: Vec<(Option<&'static Key>, RawSetting)> = Vec::new();
+    for setting in ordered {
+        let key = find_key::<T>(&setting.key);
+        let name = |key: Option<&'static Key>, setting: &RawSetting| {
+            key.map_or(setting.key.clone(), |key| key.name.to_owned())
+        };
+        effective.retain(|(other_key, other)| name(*other_key, other) != name(key, &setting));
+        effective.push((key, setting));
+    }
+    effective
 }
 
 /// The unparsed effective value of a key, or else its default. `None` if that is blank.
