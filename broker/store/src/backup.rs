@@ -18,12 +18,12 @@ use crate::store::Store;
 
 pub use crate::log_store::unfinished_restore::UNFINISHED_LOG;
 
-/// A marker file in a restored store. A broker that finds it treats its archive (tiered storage) as read-only, because
-/// the original broker may still use that archive.
+/// A marker file in a restored store. A broker that finds it treats its archive as read-only, because the original
+/// broker may still use that archive.
 pub const RESTORED: &str = "restored";
 
-/// A marker file in a restored store. A broker that finds it leaves its cluster's catalog (the shared metadata), whose
-/// deletions would undo the restore.
+/// A marker file in a restored store. A broker that finds it leaves its cluster's catalog, whose deletions would undo
+/// the restore.
 #[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 
@@ -167,7 +167,7 @@ impl Restoring {
     }
 
     /// Marks everything below `end` as flushed, so that recovery does not truncate the log at a record that was already
-    /// corrupt in the original.
+    /// damaged in the original.
     fn write_checkpoint(&self, first: i64, end: i64) -> Result<(), StoreError> {
         let content = CheckpointContent {
             flushed_offset: Some(end),

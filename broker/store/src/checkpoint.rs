@@ -65,7 +65,6 @@ impl CheckpointContent {
                 .map(|word| i64::from_be_bytes(*word))
         };
         let time = |at| word(at).unwrap_or(0);
-        // Whether the checksum at `end` is correct for the bytes from 32 on.
         let checksum_matches = |end: usize| {
             let stated = bytes.get(end..).and_then(|rest| rest.first_chunk());
             let sum = bytes.get(32..end).map(crc32fast::hash);
@@ -103,7 +102,7 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
-    /// Lowers the dispatched and the entered offset to `from`, before a corrupt range of the log that begins there is
+    /// Lowers the dispatched and the entered offset to `from`, before a damaged range of the log that begins there is
     /// repaired. The repaired records have never had queue entries. If they stayed below the entered offset, recovery
     /// would treat those without a queue as belonging to a deleted topic.
     pub(crate) fn mark_never_dispatched(
@@ -187,7 +186,7 @@ pub(crate) struct CheckpointFile {
     pub(crate) content: CheckpointContent,
     /// `None` if the log was empty, or an earlier release has written the file.
     log_start: Option<i64>,
-    /// The confirmed offset. 0 if an earlier release or RocketMQ has written the file.
+    /// 0 if an earlier release or RocketMQ has written the file.
     pub(crate) confirmed: i64,
 }
 
@@ -226,8 +225,7 @@ impl CheckpointFile {
     }
 }
 
-/// The checkpoint of an open store. The atomics hold the fields of the table above. An unknown offset is -1, except
-/// `confirmed`, which is then 0.
+/// The checkpoint of an open store. An unknown offset is -1, except `confirmed`, which is then 0.
 #[derive(Debug)]
 pub struct Checkpoint {
     file: Arc<dyn DiskFile>,
@@ -246,12 +244,10 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// See [`CheckpointFile::read`].
     pub(crate) fn load(disk: &dyn Disk, root: &Path) -> Result<CheckpointContent, StoreError> {
         Ok(CheckpointFile::read(disk, root)?.content)
     }
 
-    /// Opens the file for writing. `content` is what was read from it.
     pub(crate) fn open(
         disk: &dyn Disk,
         root: &Path,

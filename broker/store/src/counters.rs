@@ -1,6 +1,4 @@
-//! Atomic counters of the message store's activity, for metrics. Each doc comment starts with the component that
-//! counts: appending to the commit log, the preallocator that prepares log files, flushing, dispatch to the consume
-//! queues, the key index, or the scrub (a background integrity check).
+//! Atomic counters of the store's activity, for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -85,10 +83,10 @@ pub(crate) mod checks {
         CheckCounters {
             /// Queue entries that disagreed with the log and were corrected.
             corrected_entries,
-            /// Corrupt consume queues that were rebuilt at startup. A checksum mismatch in the file that lists the
+            /// Damaged consume queues that were rebuilt at startup. A checksum mismatch in the file that lists the
             /// queues counts as one queue.
             rebuilt_queues,
-            /// Scrub: number of times a corrupt key index was rebuilt.
+            /// Scrub: number of times a damaged key index was rebuilt.
             index_rebuilds,
             /// Scrub: bytes of the log checked.
             scrubbed_bytes,
@@ -98,7 +96,6 @@ pub(crate) mod checks {
     }
 }
 
-/// Adds to a counter.
 pub(crate) fn add(counter: &AtomicU64, by: u64) {
     counter.fetch_add(by, Ordering::Relaxed);
 }

@@ -1,6 +1,5 @@
 //! Computes when delayed messages are due (`ScheduleMessageService` of RocketMQ 4.9.8). Until then they wait in an
-//! internal topic: `SCHEDULE_TOPIC` if they have a *delay level*, an index into a configured list of delays, or
-//! `TIMER_TOPIC` if they have an exact delivery time. Wraps [`minimq_protocol::delay_level`] for the store.
+//! internal topic: `SCHEDULE_TOPIC` if they have a delay level, or `TIMER_TOPIC` if they have an exact delivery time.
 
 use minimq_protocol::name::TIMER_TOPIC;
 use minimq_protocol::properties::{Properties, name};
@@ -25,7 +24,6 @@ impl DelayLevels {
         levels.map(Self).map_err(|error| error.item)
     }
 
-    /// As [`DelayLevels::parse`], with an error that names the setting.
     pub(crate) fn parse_setting(text: &str) -> Result<Self, StoreError> {
         Self::parse(text).map_err(|piece| StoreError::Config {
             key: "messageDelayLevel",

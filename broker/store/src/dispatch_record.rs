@@ -1,5 +1,4 @@
-//! The fields of a commit-log record that are needed to *dispatch* it: to add it to its consume queue and to the key
-//! index.
+//! The fields of a commit-log record that dispatch needs.
 
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
@@ -14,7 +13,6 @@ const TAGS: &[u8] = name::TAGS.as_bytes();
 const KEYS: &[u8] = name::KEYS.as_bytes();
 const UNIQ_KEY: &[u8] = name::UNIQ_KEY.as_bytes();
 
-/// The properties that queues and index use.
 #[derive(Debug, Default)]
 pub(crate) struct DispatchProperties<'a> {
     pub(crate) tags: Option<&'a [u8]>,
@@ -23,7 +21,7 @@ pub(crate) struct DispatchProperties<'a> {
 }
 
 impl<'a> DispatchProperties<'a> {
-    /// Reads the properties once. If a name occurs twice, the last value counts.
+    /// If a name occurs twice, the last value counts.
     pub(crate) fn extract_from(&mut self, properties: &'a [u8]) {
         for (name, value) in Properties::from_bytes(properties).iter_bytes() {
             match name {
@@ -65,7 +63,7 @@ pub struct DispatchRecord<'a> {
     pub prepared_transaction_offset: i64,
     /// Properties as stored.
     pub properties: &'a [u8],
-    /// Whether the body or the properties are corrupt. Such a record gets a placeholder entry in its queue, so that
+    /// Whether the body or the properties are damaged. Such a record gets a placeholder entry in its queue, so that
     /// later queue offsets do not change. It is never served or indexed. `tags_code`, `keys`, `uniq_key` and
     /// `properties` are empty.
     pub damaged: bool,
@@ -88,12 +86,11 @@ impl<'a> DispatchRecord<'a> {
             uniq_key: text(extracted.uniq_key),
             properties: properties.as_bytes(),
             damaged: false,
-            // The header fields are read in the same way for intact and corrupt records.
             ..Self::damaged(record)
         }
     }
 
-    /// Extracts only the header fields, for a record whose body or properties are corrupt.
+    /// Extracts only the header fields, for a record whose body or properties are damaged.
     #[must_use]
     pub fn damaged(record: &'a RecordRef<'_>) -> Self {
         Self {
@@ -139,7 +136,6 @@ impl<'a> DispatchRecord<'a> {
             || (self.topic == SCHEDULE_TOPIC && delay.is_some_and(|ms| ms >= 0 && ms % 1_000 == 0))
     }
 
-    /// Whether the record's keys belong in the key index. Corrupt and rolled-back records are not indexed.
     pub(crate) fn is_indexed(&self) -> bool {
         !self.damaged && transaction(self.sys_flag) != TRANSACTION_ROLLBACK
     }

@@ -232,7 +232,6 @@ impl EpochsContent {
             self.store_id, self.boot_id, self.newest_seen
         );
         let mut line = |line: std::fmt::Arguments<'_>| {
-            // Writing to a string cannot fail.
             let _ = writeln!(text, "{line}");
         };
         if !self.intact {
@@ -273,12 +272,11 @@ impl EpochsContent {
     }
 }
 
-/// A random number. The standard library takes the keys of its hash tables from the system's random number generator.
+/// The standard library takes the keys of its hash tables from the system's random number generator.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// The `epochs` file of an open store.
 #[derive(Debug)]
 pub(crate) struct Epochs {
     disk: Arc<dyn Disk>,
@@ -318,7 +316,6 @@ impl Epochs {
         Ok(epochs)
     }
 
-    /// Writes the current boot id, and clears `intact` if acknowledged messages may have been lost since the last run.
     fn record_startup(
         &self,
         clean: bool,
@@ -345,7 +342,6 @@ impl Epochs {
         })
     }
 
-    /// The content of the file, if it exists.
     pub(crate) fn content(&self) -> Option<EpochsContent> {
         self.content.lock().clone()
     }

@@ -1,5 +1,4 @@
-//! Errors of the store: failures of the store as a whole (`StoreError`), the reason for which it refuses all writes
-//! (`Refusal`), and why a message (`AppendError`) or replicated data (`ReplicaError`) was not appended.
+//! Errors of the store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -164,7 +163,8 @@ pub enum AppendError {
     Closed,
 }
 
-/// Why a slave did not append data of its master's log. The local log is unchanged.
+/// Why a slave did not append data of its master's log. Invalid data leaves the local log unchanged. But valid data is
+/// appended file by file, so if a later file is refused, the part for the earlier files stays in the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
     /// The data does not begin where the local log ends.
@@ -175,13 +175,13 @@ pub enum ReplicaError {
         /// The end of the log. For an empty log, the start of the file that would contain the first byte.
         end: PhysicalOffset,
     },
-    /// The data ends inside a record, or inside the marker that ends a log file.
+    /// The data ends inside a record, or inside an end mark.
     #[error("the record at offset {at} is cut short")]
     CutShort {
         /// The record's log offset.
         at: PhysicalOffset,
     },
-    /// A record with a valid header but a corrupt body or corrupt properties.
+    /// A record with a valid header but a damaged body or damaged properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
         /// The record's log offset.

@@ -34,12 +34,10 @@ use crate::thread;
 
 /// The unit of `flushCommitLogLeastPages`.
 const PAGE: i64 = 4096;
-/// Minimum time between writes of the checkpoint, the file that tells recovery how far the log was flushed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wait for a group commit is at most the duration of the last sync divided by this.
 const GROUP_WAIT_DIVISOR: u32 = 2;
-/// The thread waits for more senders for at most this long.
 const MAX_GROUP_WAIT: Duration = Duration::from_micros(500);
 
 /// The result for a waiting sender.
@@ -80,17 +78,15 @@ struct WaitQueue {
     stop: bool,
 }
 
-/// Memory for the flush in progress, reused by the next one.
+/// Reused by the next flush.
 #[derive(Default)]
 struct FlushScratch {
     done: Vec<FlushRequest>,
     remaining: VecDeque<FlushRequest>,
 }
 
-/// What one flush has done.
 #[derive(Default)]
 struct FlushStats {
-    /// How many senders were answered.
     answered: usize,
     /// `None`: no sync was needed.
     sync_time: Option<Duration>,
@@ -140,15 +136,12 @@ fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }
 
-/// Flushes the log of one store.
 pub(crate) struct Flusher {
     log: Arc<CommitLog>,
-    /// Records a failed sync, and from then on makes the store refuse writes.
     write_gate: Arc<Gate>,
     checkpoint: Arc<Checkpoint>,
     is_sync_flush: bool,
     settings: RwLock<Settings>,
-    /// Counts changes of the settings.
     settings_version: AtomicUsize,
     queue: Mutex<WaitQueue>,
     /// Length of the queue, readable without its lock.
@@ -157,7 +150,6 @@ pub(crate) struct Flusher {
     group_target: AtomicUsize,
     group_complete: Signal,
     stop: AtomicBool,
-    /// Wakes the checkpoint thread when the flusher stops.
     stopped: Signal,
     /// Wakes the deadline thread when the earliest deadline or the settings change, or the flusher stops.
     deadline_wakeup: Condvar,
@@ -216,7 +208,6 @@ impl Flusher {
         self.deadline_wakeup.notify_all();
     }
 
-    /// Starts the threads.
     pub(crate) fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, StoreError> {
         Ok(vec![
             thread::spawn("store-flush", self, Self::run)?,
@@ -395,8 +386,6 @@ impl Flusher {
         answered
     }
 
-    /// The loop of the flush thread: gathers senders, waits for a request or the next periodic check, and flushes if
-    /// needed.
     fn run(&self) {
         let mut last_check = Instant::now();
         let mut last_flush = last_check;
@@ -424,7 +413,6 @@ impl Flusher {
         }
     }
 
-    /// The loop of the checkpoint thread.
     fn run_checkpoints(&self) {
         let is_stopped = || self.stop.load(Ordering::Acquire);
         while !self.stopped.wait(CHECKPOINT_INTERVAL, is_stopped) {
@@ -471,7 +459,7 @@ impl Flusher {
         self.log.max_offset().get() - self.log.flushed_offset().get()
     }
 
-    /// The loop of the deadline thread, which answers `TimedOut` to senders whose time limit is over.
+    /// Answers `TimedOut` to senders whose time limit is over.
     fn run_deadlines(&self) {
         let mut queue = self.queue.lock();
         while !queue.stop {

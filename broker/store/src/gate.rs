@@ -1,7 +1,5 @@
-//! Admission control for appends: says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ
-//! 4.9.8). The *gate* is open while the store accepts messages, and *shut* while it refuses them for any reason.
-//! *Closed* is narrower than shut: it means that the store has been stopped. *Dispatch* is the step that adds appended
-//! messages to their consume queues.
+//! Admission control for appends (`RunningFlags` of RocketMQ 4.9.8). The gate is *shut* while the store refuses
+//! messages for any reason. *Closed* is narrower: the store has been stopped.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +94,6 @@ impl Gate {
         self.refresh_is_refusing(&reasons);
     }
 
-    /// Shuts the gate while the disk does not answer. `None` opens it again.
     pub(crate) fn set_disk_hung(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
         reasons.disk_hung = refusal.map(Arc::new);
@@ -206,8 +203,8 @@ impl Gate {
         })
     }
 
-    /// Whether a metadata record, such as a consumer offset, may be appended. Only a closed or failed store, or a
-    /// slave, refuses it: consumers must be able to commit even while, for example, a full disk stops producers.
+    /// Whether a record of the journal may be appended. Only a closed or failed store, or a slave, refuses it:
+    /// consumers must be able to commit even while, for example, a full disk stops producers.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].

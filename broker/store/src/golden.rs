@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use crate::config::StoreConfig;
 
-/// A recorded store, unpacked into its own folder.
 pub(crate) struct GoldenStore {
     folder: tempfile::TempDir,
     pub(crate) manifest: Value,
@@ -48,7 +47,6 @@ impl GoldenStore {
         }
     }
 
-    /// The store's root.
     pub(crate) fn root(&self) -> PathBuf {
         self.folder.path().join("store")
     }
@@ -73,9 +71,7 @@ impl GoldenStore {
         config
     }
 
-    /// The bytes of each record of the log, in order.
     pub(crate) fn records(&self) -> Vec<Vec<u8>> {
-        // The magic number of the padding record at the end of a log file. It follows the 4-byte length.
         const END_OF_FILE_MAGIC: [u8; 4] = [0xcb, 0xd4, 0x31, 0x94];
         let mut paths: Vec<_> = std::fs::read_dir(self.root().join("commitlog"))
             .expect("a log")
@@ -101,7 +97,6 @@ impl GoldenStore {
         records
     }
 
-    /// Store times of all records, by physical offset.
     pub(crate) fn store_times(&self) -> std::collections::HashMap<i64, i64> {
         rows(&self.manifest["commitLog"])
             .filter_map(|r| Some((r["physicalOffset"].as_i64()?, r["storeTimestamp"].as_i64()?)))

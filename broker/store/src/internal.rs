@@ -40,7 +40,6 @@ use crate::offset::PhysicalOffset;
 use crate::store::Store;
 use crate::verify::StoreReader;
 
-/// The counters of the corruption checks of commit log, consume queues and key index.
 #[must_use]
 pub fn check_counters(store: &Store) -> &CheckCounters {
     &store.log().check_counters
@@ -52,7 +51,6 @@ pub fn obstacles_to_start(reader: &StoreReader) -> Vec<StoreError> {
     reader.obstacles_to_start()
 }
 
-/// Tracks the running and the recent fsyncs of the commit log.
 #[must_use]
 pub fn sync_monitor(store: &Store) -> &SyncMonitor {
     &store.log().syncs
@@ -68,7 +66,6 @@ pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
 }
 
-/// The names and present values of all counters.
 #[must_use]
 pub fn all_counters(store: &Store) -> Vec<(&'static str, u64)> {
     let mut all = store.log_store().counters().snapshot();
@@ -90,7 +87,7 @@ pub fn append_without_notify(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// On a slave, appends a range that is corrupt in the master's log, and lists it as corrupt before a reader can see it.
+/// On a slave, appends a range that is damaged in the master's log, and lists it as damaged before a reader can see it.
 /// The range must lie within one log file.
 ///
 /// # Errors
@@ -120,8 +117,8 @@ pub fn schedule_log_truncation(
     store.log_store().schedule_truncation(point, kind)
 }
 
-/// Records that the broker set (master and slaves) has confirmed the log up to `offset`, capped at the local end. The
-/// next checkpoint persists the value.
+/// Records that the broker set has confirmed the log up to `offset`, capped at the local end. The next checkpoint
+/// persists the value.
 pub fn raise_confirmed(store: &Store, offset: i64) {
     let offset = offset.min(store.log().max_offset().get());
     store.log_store().checkpoint().raise_confirmed(offset);
@@ -133,7 +130,7 @@ pub fn confirmed(store: &Store) -> i64 {
     store.log_store().checkpoint().confirmed()
 }
 
-/// As [`crate::read::Reader::records`], but returns `None` for a corrupt record instead of failing until it is
+/// As [`crate::read::Reader::records`], but returns `None` for a damaged record instead of failing until it is
 /// repaired.
 ///
 /// # Errors
@@ -145,8 +142,8 @@ pub fn intact_records(
     store.reader().intact_records(extents)
 }
 
-/// Reads scattered records, given by ascending offset and length, without filling the block cache. A corrupt record is `None`.
-/// The caller must verify each record with [`crate::read::Reader::checked_record`].
+/// Reads scattered records, given by ascending offset and length, without filling the block cache. A damaged record is
+/// `None`. The caller must verify each record with [`crate::read::Reader::checked_record`].
 ///
 /// # Errors
 /// When the disk fails.
@@ -185,8 +182,8 @@ pub fn no_space_reason(store: &Store) -> Option<String> {
     Some(store.log_store().appender().no_space_refusal()?.to_string())
 }
 
-/// Reserves `bytes` of additional disk space that producers may not use. The broker needs it for its metadata records,
-/// and to copy messages that still await delivery out of the oldest log file, so that this file can be deleted.
+/// Reserves `bytes` of additional disk space that producers may not use. The broker needs it for its journal, and to
+/// copy messages that still await delivery out of the oldest log file, so that this file can be deleted.
 pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
@@ -235,14 +232,13 @@ pub fn disk_warning(store: &Store) -> Option<String> {
     store.cleaner().warning()
 }
 
-/// Makes reads fall back to this archive (tiered storage) for messages that are no longer local. Later calls have no
-/// effect.
+/// Makes reads fall back to this archive for messages that are no longer local. Later calls have no effect.
 pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
 }
 
 /// Whether a topic was deleted after log offset `at`. Unlike [`Store::is_deleted`], this is false if the topic's local
-/// messages were only replaced by a restore from the archive (tiered storage).
+/// messages were only replaced by a restore from the archive.
 #[must_use]
 pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
     let archive = store.reader().archive.get();
@@ -265,7 +261,6 @@ pub fn may_have_lost_its_end(store: &Store) -> bool {
 }
 
 impl<'a> TieredQueue<'a> {
-    /// Creates the view of a queue, which need not exist.
     #[must_use]
     pub fn of(store: &'a Store, topic: &'a str, queue_id: i32) -> Self {
         store.reader().tiered_queue(topic, queue_id)
@@ -277,7 +272,6 @@ pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, r
     store.log_store().gate().install_fence(is_up, refusal);
 }
 
-/// Replaces a small file. After a crash, either the old or the new content is there.
 pub fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     crate::small_file::replace_file(&crate::io::RealDisk, path, content)
 }
@@ -291,7 +285,6 @@ pub fn resume_restore(
     Restoring::resume(root, file_size, range)
 }
 
-/// Puts all that a restore has written on disk.
 pub fn sync_restore(restoring: &Restoring) -> Result<(), StoreError> {
     restoring.sync()
 }

@@ -14,8 +14,8 @@
 //! | **Maintenance** | |
 //! | `verify` | reads a store without changing it, for tools |
 //! | `scrub` | checks the whole log slowly, and compares queues and index with it |
-//! | `repair` | finds corruption in the log, and repairs it with a copy from another broker |
-//! | `patch` | writes intact records over a corrupt range, and reports what the log has lost |
+//! | `repair` | finds damage in the log, and repairs it with a copy from another broker |
+//! | `patch` | writes intact records over a damaged range, and reports what the log has lost |
 //! | `backup` | describes a store for a backup, and writes a restored store |
 //! | `numbering` | saves and restores the next offsets of queues, for snapshots of the broker's state |
 //! | **Store** | |
@@ -36,7 +36,7 @@
 //! | `index` | hash files that find messages by key |
 //! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
 //! | **Files** | |
-//! | `damage` | tracks the corrupt ranges of the log, which are never served |
+//! | `damage` | tracks the damaged ranges of the log, which are never served |
 //! | `checkpoint` | records how far log, queues and index are on disk |
 //! | `small_file` | reads and replaces the small files in the root folder |
 //! | `io` | the disk: the real one, and a simulated one whose power can be cut |
@@ -52,6 +52,21 @@
 //!
 //! Not here: the network protocol, permissions of topics, and the services for delayed messages and transactions (the
 //! broker crate).
+//!
+//! # Terms
+//!
+//! - *Dispatch* adds a record of the log to its consume queue and to the key index.
+//! - Written bytes are *published* when the end up to which readers see the log moves past them. The newest are *hot*,
+//!   and read from the memory mapping. Older, *cold* bytes are read from the files.
+//! - An *end mark* is RocketMQ's blank record, which covers the unused rest of a full log file.
+//! - The *seal* is the property `__CRC32#`, which the store adds at the end of a record, with the record's checksum.
+//! - The *preallocator* prepares pages and the next log file, the *spare*, before appends need them.
+//! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk.
+//! - An *epoch* is a range of the log that one master wrote.
+//! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address
+//!   of an *extension unit*: optional filter data beside the queue, which holds the real code.
+//! - The *archive* is the object storage or folder that keeps messages after retention has deleted them from the log.
+//! - The *scrub* is the background check of log, queues and index.
 
 #![deny(unsafe_code)]
 

@@ -1,5 +1,4 @@
-//! Verifies the checksums of a range of the commit log while the store is running. Corrupt ranges are added to the
-//! `DamageList`, the store's record of known corruption, where they wait for an intact copy from another broker.
+//! Verifies the checksums of a range of the commit log while the store is running.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
 /// Checks the records that begin in `range`, which must start at a record boundary. Calls `visit` for each intact
-/// record, and adds corrupt ranges to `damage`. Returns the offset of the first record that was not checked.
+/// record, and adds damaged ranges to `damage`. Returns the offset of the first record that was not checked.
 pub(crate) fn check_records(
     log: &CommitLog,
     damage: &DamageList,
@@ -50,8 +49,8 @@ pub(crate) fn check_records(
             } => (Some(size), record.as_ref().map(DamagedRecord::of), reason),
             Step::Nothing { reason, .. } => (None, None, reason),
         };
-        // If the corrupt record's size is unknown, search for the next intact record. A message body can imitate a
-        // record, so the search uses the offsets in the consume queues to recognize real ones.
+        // A message body can imitate a record, so the search uses the offsets in the consume queues to recognize real
+        // ones.
         let indexed_record_starts = |range| queues.record_starts(&range);
         let to = match size {
             Some(size) => offset + size as i64,
@@ -72,7 +71,6 @@ pub(crate) fn check_records(
     Ok(scanner.position())
 }
 
-/// Returns read-only handles of `files`, which use or bypass the page cache as `read_from` says.
 pub(crate) fn read_handles(files: &[Arc<LogFile>], read_from: ReadFrom) -> Arc<Vec<Arc<LogFile>>> {
     Arc::new(
         files

@@ -1,12 +1,8 @@
 //! The commit log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and
-//! reading. This file also exposes the replication state, chiefly the *epochs*: the ranges of the log that each master
-//! wrote.
+//! reading. This file also exposes the replication state.
 //!
-//! The *preallocator* creates log files ahead of time. An append has *room* if the file that it needs is ready;
-//! otherwise it gets a `RoomTicket` with which to wait. An *end mark* pads the unused rest of a log file.
-//!
-//! Steps of closing: the gate (admission control) refuses appends, the preallocated next file is removed, the log is
-//! flushed, threads end, the checkpoint is written, the crash marker `abort` is removed, the lock is released.
+//! Steps of closing: the gate refuses appends, the spare is removed, the log is flushed, threads end, the checkpoint is
+//! written, the crash marker `abort` is removed, the lock is released.
 
 mod findings;
 mod open;
@@ -66,7 +62,6 @@ pub struct LogStore {
     next_file_timeout: Duration,
     preallocator_threads: Mutex<Vec<JoinHandle<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Whether a thread of the store has ended with a panic.
     has_panicked: AtomicBool,
     folder_lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }
@@ -100,8 +95,8 @@ impl LogStore {
             .append(author, messages, outcomes, Notify::Now)
     }
 
-    /// Reserves this many bytes of the last log file for the broker's metadata records ([`Author::Journal`]), for when
-    /// the disk is too full to create the next file.
+    /// Reserves this many bytes of the last log file for the journal ([`Author::Journal`]), for when the disk is too
+    /// full to create the next file.
     pub fn keep_room(&self, bytes: usize) {
         self.appender.set_journal_headroom(bytes);
     }
@@ -194,7 +189,8 @@ impl LogStore {
     /// [`LogStore::poll_room`] or [`LogStore::wait_room`], then append the rest.
     ///
     /// # Errors
-    /// If the bytes do not belong at `at`; nothing is changed then. If the store accepts no messages at present.
+    /// If the bytes are invalid or do not belong at `at`; nothing is changed then. If the store accepts no data at
+    /// present, or cannot create the next file; the part for earlier files may be appended already.
     pub fn append_records(
         &self,
         at: PhysicalOffset,
@@ -230,7 +226,6 @@ impl LogStore {
         self.flusher.flush().map_err(StoreError::Refused)
     }
 
-    /// How many more bytes of log fit on the disk, as of the last measurement.
     pub(crate) fn free_log_bytes(&self) -> i64 {
         self.preallocator
             .space_limit()
@@ -243,7 +238,7 @@ impl LogStore {
         &self.log
     }
 
-    /// The admission control, which knows whether messages are accepted, and if not, why.
+    /// The gate, which knows whether messages are accepted, and if not, why.
     #[must_use]
     pub fn gate(&self) -> &Arc<Gate> {
         &self.gate
@@ -255,7 +250,7 @@ impl LogStore {
         self.appender.quiesced_end()
     }
 
-    /// The checkpoint, which tells the next startup how much data is safely on disk.
+    /// The store's checkpoint.
     #[must_use]
     pub fn checkpoint(&self) -> &Arc<Checkpoint> {
         &self.checkpoint
@@ -279,10 +274,10 @@ impl LogStore {
     /// When it cannot be written; then nothing has changed.
     pub fn update_epochs(&self, change: impl FnOnce(&mut EpochsContent)) -> Result<(), StoreError> {
         if self.epochs.content().is_none() {
-            // This is the first use of epochs. Write a checkpoint first: without one, the next startup would assume
-            // that another broker used the store, and ignore the epochs.
+            // Write a checkpoint first: without one, the next startup would assume that another broker used the store,
+            // and ignore the epochs.
             self.checkpoint.write()?;
-            // The store is replicated from now on, so readers wait for the repair of a corrupt record instead of
+            // The store is replicated from now on, so readers wait for the repair of a damaged record instead of
             // skipping it.
             self.damage.let_readers_wait();
         }
@@ -334,8 +329,8 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Clears the persisted high watermark (`shown`), the log offset from which messages are hidden because slaves lack
-    /// them. Called when consumers may see everything in the queues, so that the next startup hides nothing.
+    /// Clears the persisted high watermark (`shown`). Called when consumers may see everything in the queues, so that
+    /// the next startup hides nothing.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -433,7 +428,6 @@ impl LogStore {
         });
     }
 
-    /// Calls `work` with the next offsets of all queues. Nothing is appended meanwhile.
     pub(crate) fn with_queue_offsets<R>(&self, work: impl FnOnce(&mut QueueOffsets) -> R) -> R {
         self.appender.with_queues(work)
     }
@@ -475,8 +469,8 @@ impl LogStore {
         })
     }
 
-    /// Stops accepting messages, as the first step of closing. Messages stay readable. Removes the preallocated next
-    /// file, so that on a full disk its space can be used for the remaining writes.
+    /// Stops accepting messages, as the first step of closing. Messages stay readable. Removes the spare, so that on a
+    /// full disk its space can be used for the remaining writes.
     ///
     /// # Errors
     /// When the file cannot be removed. The call may be repeated.
@@ -527,8 +521,7 @@ impl LogStore {
         }
     }
 
-    /// Joins a thread. If it panicked, the shutdown will not be marked as clean, because the thread's work may be half
-    /// done.
+    /// If the thread panicked, the shutdown will not be marked as clean, because the thread's work may be half done.
     pub(crate) fn join(&self, thread: JoinHandle<()>) {
         if thread.join().is_err() {
             tracing::error!("a thread of the store panicked");

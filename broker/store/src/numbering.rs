@@ -50,8 +50,8 @@ pub fn restore_next_offsets(
             offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // The queue has had no message here, so tell its consume queue (its index) where to start. Otherwise the
-        // messages determine the start, even if they are not indexed yet.
+        // The queue has had no message here, so tell its consume queue where to start. Otherwise the messages determine
+        // the start, even if they are not dispatched yet.
         if !had_messages {
             store
                 .queues()

@@ -1,6 +1,6 @@
-//! Advances the end of the commit log with padding records. This is needed when a broker is restored from its archive
-//! (tiered storage), whose messages have log offsets beyond the end of the local log. A message id contains its log
-//! offset, so reusing such an offset would give two messages the same id.
+//! Advances the end of the commit log with padding records. This is needed when a broker is restored from its archive,
+//! whose messages have log offsets beyond the end of the local log. A message id contains its log offset, so reusing
+//! such an offset would give two messages the same id.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,10 +18,9 @@ use crate::store::Store;
 /// The topic of the records that only take up room.
 pub const PADDING_TOPIC: &str = "rmq_sys_PADDING";
 const MAX_BODY: i64 = 1 << 20;
-/// An upper bound for the length of a padding record without a body.
 const MAX_EMPTY_RECORD_LEN: usize = 256;
 
-/// A padding message. It is flagged as rolled back, so it gets neither a queue entry nor an index entry.
+/// The message is flagged as rolled back, so that it gets neither a queue entry nor an index entry.
 fn padding_message(body: &[u8]) -> AppendMessage<'_> {
     let no_host = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     AppendMessage {
@@ -61,7 +60,6 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
     fields.physical_offset = start.get();
     fields.store_timestamp = now_ms;
     let mut record = [0; MAX_EMPTY_RECORD_LEN];
-    // Encode the record with its checksum (the "seal").
     let len = fields
         .encode_sealed_into(
             &mut record,
@@ -69,7 +67,6 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
             BodyHash::default(),
         )
         .map_err(extend_error)?;
-    // Retry until the log file has been preallocated.
     while let Appended::Waiting(ticket) = store
         .log_store()
         .append_records(start, &record[..len])

@@ -1,8 +1,7 @@
 //! Reports what the commit log has lost, and patches it with intact records from another broker.
 //!
-//! The *journal* is the topic in which the broker keeps its own state. A lost journal record is normally noticed
-//! because a later one points to it. For the last record that is impossible, so this file detects its loss from what
-//! recovery has seen.
+//! A lost journal record is normally noticed because a later one points to it. For the last record that is impossible,
+//! so this file detects its loss from what recovery has seen.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,22 +25,21 @@ use crate::recovery::last_run::mark_running;
 use crate::sizes::with_sizes_of_files;
 use crate::store::Store;
 
-/// At most this many bytes of a corrupt range are searched for the journal's topic name.
+/// At most this many bytes of a damaged range are searched for the journal's topic name.
 const MAX_SEARCH_BYTES: i64 = 16 << 20;
 
-/// The log range of the journal's last record, if that record was on disk and is now corrupt or truncated.
+/// The log range of the journal's last record, if that record was on disk and is now damaged or truncated.
 ///
-/// Corruption may destroy a record's header, its topic name or all of it, so no single sign is enough. This takes the
+/// Damage may destroy a record's header, its topic name or all of it, so no single sign is enough. This takes the
 /// latest candidate from four sources:
 ///
 /// 1. The record with which the journal's consume queue ended before recovery, if the queue is shorter now.
 /// 2. Journal records that recovery has truncated from the log (`report.cut`).
-/// 3. A corrupt record that recovery has recognised as the journal's by its header (`last_corrupt_record`).
-/// 4. Corrupt ranges whose bytes contain the journal's topic name.
+/// 3. A damaged record that recovery has recognised as the journal's by its header (`last_corrupt_record`).
+/// 4. Damaged ranges whose bytes contain the journal's topic name.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let (pre_recovery, report) = (store.pre_recovery(), store.log_store().report());
-    // The log offset at which the last record in the journal's consume queue ends, after recovery.
     let queue_end = store
         .queues()
         .get(JOURNAL_TOPIC, 0)
@@ -65,8 +63,8 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let flushed_candidates = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= pre_recovery.flushed);
-    // Keep only candidates that have not expired, and that do not precede the last record in the journal's consume
-    // queue. A candidate may be that last record itself, because a corrupt record keeps its queue entry.
+    // A candidate may be the last record in the journal's consume queue itself, because a damaged record keeps its
+    // queue entry.
     let may_be_last_record = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
@@ -84,7 +82,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .max_by_key(|log_range| log_range.start)
 }
 
-/// Whether a corrupt range seems to hold a journal record, even if the record's header is unreadable.
+/// Whether a damaged range seems to hold a journal record, even if the record's header is unreadable.
 fn contains_journal_topic(store: &Store, log_range: &Range<i64>) -> bool {
     let searched = log_range.start..log_range.end.min(log_range.start + MAX_SEARCH_BYTES);
     read_log(store, &searched)
@@ -158,7 +156,6 @@ impl Patch {
         self.at..self.at + self.bytes.len() as i64
     }
 
-    /// Writes the overlapping part of the patch to each of these files, and syncs it.
     pub(crate) fn write_to(&self, files: &[Arc<LogFile>]) -> Result<(), StoreError> {
         for file in files {
             let (from, to) = (self.at.max(file.base), self.log_range().end.min(file.end()));
@@ -194,7 +191,6 @@ pub fn apply_patches(
     let log_folders = LogFolders::from_config(config);
     let mut files = log_folders.load(shared_disk, size, &mut Vec::new())?;
     let damage = DamageList::load(shared_disk, root)?;
-    // Create the crash marker `abort`, so that the next startup recovers as after a crash.
     mark_running(disk, config)?;
     let index = Index::new(config, Arc::clone(shared_disk));
     index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;

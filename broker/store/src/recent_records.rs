@@ -1,5 +1,5 @@
-//! Caches the metadata of the records most recently appended to the commit log, so that *dispatch*, the building of the
-//! consume queues and the key index, need not parse them again.
+//! Caches the metadata of the records most recently appended to the commit log, so that dispatch need not parse them
+//! again.
 //!
 //! This is only a cache. Older records, and those of the schedule topic (delayed messages), are parsed from the log,
 //! with the same result.
@@ -19,15 +19,11 @@ use crate::delay_level::SCHEDULE_TOPIC;
 use crate::dispatch_record::{DispatchProperties, DispatchRecord};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
-/// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 80
-/// bytes.
+/// Under load, the threads that follow the log are rarely further behind. A record takes 80 bytes.
 const MAX_RECORDS: usize = 16 * 1024;
-/// Number of records that a `RecentCursor` copies out of the shared cache at a time.
 const COPY_BATCH: usize = 256;
-/// Number of records whose bytes are loaded into the processor's cache together.
 const PREFETCH_BATCH: usize = 16;
 
-/// Position of a value in a record's properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ValuePosition {
     at: u16,
@@ -99,7 +95,6 @@ impl PropertiesDigest {
     }
 }
 
-/// What is remembered of a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecentRecord {
     physical_offset: i64,
@@ -112,13 +107,12 @@ pub(crate) struct RecentRecord {
     sys_flag: i32,
     topic_len: u16,
     properties_len: u16,
-    /// Length of the checksum property, which follows the other properties.
+    /// Length of the seal, which follows the other properties.
     checksum_len: u16,
 }
 
 impl RecentRecord {
-    /// Describes a record of `size` bytes that was just written with these fields. `None` if a length overflows its
-    /// field.
+    /// `None` if a length overflows its field.
     pub(crate) fn of(
         fields: &RecordFields<'_>,
         digest: PropertiesDigest,
@@ -167,12 +161,10 @@ impl RecentRecord {
         end - len..end
     }
 
-    /// Length of the record in bytes.
     pub(crate) fn size(&self) -> usize {
         usize::try_from(self.size).unwrap_or(0)
     }
 
-    /// The first byte after the record.
     pub(crate) fn end(&self) -> i64 {
         self.physical_offset + i64::from(self.size)
     }
@@ -182,7 +174,7 @@ impl RecentRecord {
         if bytes.len() != self.size() {
             return None;
         }
-        // A record ends with: topic, length of the properties (2 bytes), properties, checksum property.
+        // A record ends with: topic, length of the properties (2 bytes), properties, seal.
         let properties_end = bytes.len().checked_sub(usize::from(self.checksum_len))?;
         let properties_at = properties_end.checked_sub(usize::from(self.properties_len))?;
         let topic_end = properties_at.checked_sub(2)?;
@@ -248,23 +240,19 @@ impl RecentRecords {
     }
 }
 
-/// The position of a reader in the recent records.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCursor {
     batch: Vec<RecentRecord>,
-    /// Index of the next record in `batch`.
     next: usize,
     /// As of the last copy. Lookups below this offset fail without locking the cache.
     oldest_cached_offset: i64,
 }
 
 impl RecentCursor {
-    /// Moves to the offset `at`, forwards or backwards.
     pub(crate) fn seek(&mut self, at: i64) {
         self.next = self
             .batch
             .partition_point(|record| record.physical_offset < at);
-        // If the batch starts after `at`, drop it, so that the next lookup copies a batch from `at` on.
         if self
             .batch
             .first()
@@ -335,7 +323,6 @@ mod tests {
         }
     }
 
-    /// Returns a message's record at log offset `at`, and what is remembered of it.
     fn written(message: &RecordFields<'_>, at: i64) -> (Vec<u8>, Option<RecentRecord>) {
         let fields = RecordFields {
             physical_offset: at,

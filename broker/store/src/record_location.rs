@@ -1,5 +1,5 @@
-//! The offset and length of a record in the commit log. When a scan of the log hits corrupt bytes, it cannot tell where
-//! the next record starts. It then uses the locations stored in the consume queues (the per-queue indexes of the log).
+//! The offset and length of a record in the commit log. When a scan of the log hits damaged bytes, it cannot tell where
+//! the next record starts. It then uses the locations stored in the consume queues.
 
 use crate::offset::PhysicalOffset;
 

@@ -15,11 +15,9 @@
 //! is a private *copy* of its file. Its writer writes the bytes to the file with system calls, which can report errors,
 //! before it publishes them ([`RegionWriter::save`]).
 //!
-//! The one exception to "published bytes never change" is the repair of a corrupt record. A repair writes the
+//! The one exception to "published bytes never change" is the repair of a damaged record. A repair writes the
 //! originally published bytes to the file after the disk has lost them, and by then no new reader gets that record from
 //! a region.
-//!
-//! The module `commit_log` decides which file is mapped when, and `append` what is written.
 #![allow(unsafe_code)]
 
 use std::cell::UnsafeCell;
@@ -39,9 +37,7 @@ use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 /// `base` must point to `len` readable and writable bytes. As long as the value lives they must stay there, and change
 /// only through it or according to the rules of this module.
 pub(crate) unsafe trait RegionMemory: Send + Sync {
-    /// Address of the first byte.
     fn base(&self) -> *mut u8;
-    /// Number of bytes.
     fn len(&self) -> usize;
     /// Pre-faults pages, so that writing to them does not wait for the disk. Changes no byte.
     fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()>;
@@ -72,7 +68,6 @@ pub struct Region {
     len: usize,
     published: AtomicUsize,
     has_writer: AtomicBool,
-    /// Whether the memory is a copy of the file, and not the file itself.
     is_copy: bool,
     /// The write-back function of a copy, stored here while there is no writer. It keeps the file open, so it is
     /// dropped once the region is full.
@@ -89,7 +84,6 @@ impl Region {
         Self::build(memory, published, None)
     }
 
-    /// Creates a region whose memory is a copy of a file. `write_back` writes to the file.
     pub(crate) fn of_copy(
         memory: Box<dyn RegionMemory>,
         published: usize,
@@ -340,7 +334,6 @@ impl Drop for RegionWriter {
     }
 }
 
-/// A file that is mapped shared.
 struct Mapped {
     map: MmapRaw,
 }
@@ -415,7 +408,6 @@ impl HeapBytes {
         self.bytes.len()
     }
 
-    /// Copies the bytes from `offset` on into `buffer`, as many as there are.
     pub(crate) fn read(&self, buffer: &mut [u8], offset: usize) -> usize {
         let from = self.bytes.get(offset..).unwrap_or_default();
         let len = from.len().min(buffer.len());
@@ -426,7 +418,6 @@ impl HeapBytes {
         len
     }
 
-    /// Writes `bytes` from `offset` on, as many as fit.
     pub(crate) fn write(&self, bytes: &[u8], offset: usize) -> usize {
         let to = self.bytes.get(offset..).unwrap_or_default();
         let len = to.len().min(bytes.len());
@@ -460,7 +451,6 @@ unsafe impl RegionMemory for Heap {
     fn release(&self, _range: Range<usize>) {}
 }
 
-/// A region on the content of a simulated file.
 pub(crate) fn map_heap(bytes: Arc<HeapBytes>) -> Box<dyn RegionMemory> {
     Box::new(Heap { bytes })
 }

@@ -1,8 +1,8 @@
-//! The background scrub: repeatedly checks the whole commit log in small steps, and compares the consume queues and the
-//! key index with it. This finds corruption early, while another broker still has a copy. It also finds corruption that
-//! no reader would notice: in the index, or in a queue entry's tag hash or delivery time.
+//! The scrub repeatedly checks the whole commit log in small steps, and compares the consume queues and the key index
+//! with it. This finds damage early, while another broker still has a copy. It also finds damage that no reader would
+//! notice: in the index, or in a queue entry's tag hash or delivery time.
 //!
-//! Reads of the log bypass the page cache, which would hide corruption on the disk until the next reboot.
+//! Reads of the log bypass the page cache, which would hide damage on the disk until the next reboot.
 //!
 //! The caller controls the rate, by how often it calls [`ScrubPass::advance`].
 
@@ -25,7 +25,6 @@ use crate::repair::check::check_log;
 use crate::small_file::read_text;
 use crate::store::Store;
 
-/// Entries of a queue that are read at once.
 const ENTRIES_PER_READ: i64 = 128;
 
 /// One pass over the log, up to where it ended when the pass began. Its methods wait for the disk.
@@ -33,8 +32,7 @@ const ENTRIES_PER_READ: i64 = 128;
 pub struct ScrubPass {
     /// The range of the log that is not checked yet. It starts at a record boundary.
     remaining: Range<i64>,
-    /// Each index file is a hash table with linked collision chains. These are the pending checks of those chains, for
-    /// the files whose records the pass has covered.
+    /// The pending checks of the index files whose records the pass has covered.
     chain_checks: Vec<ChainCheck>,
     /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,
@@ -78,8 +76,8 @@ impl ScrubPass {
         self.remaining.is_empty() && self.chain_checks.is_empty()
     }
 
-    /// Checks about `bytes` bytes, and returns the actual number. Corruption in the log is listed for repair, queue
-    /// entries are corrected, and a corrupt index is rebuilt.
+    /// Checks about `bytes` bytes, and returns the actual number. Damage in the log is listed for repair, queue entries
+    /// are corrected, and a damaged index is rebuilt.
     ///
     /// # Errors
     /// When a queue or the index cannot be checked or corrected. The next call continues after the failed step.
@@ -95,7 +93,6 @@ impl ScrubPass {
         checked
     }
 
-    /// Checks the next records and their queue entries, saves the position, and then looks up their keys in the index.
     fn check_records(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {
         let from = self.remaining.start.max(store.log().min_offset().get());
         let until = self.remaining.end.min(from.saturating_add_unsigned(bytes));
@@ -112,7 +109,6 @@ impl ScrubPass {
         let mut queue_result = Ok(());
         self.remaining.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
-            // Only records that the indexer has passed are expected in the index.
             if Some(record.physical_offset) < indexed_end {
                 Key::collect(&record, &mut keys);
             }
@@ -152,7 +148,7 @@ impl ScrubPass {
     }
 
     fn rebuild_index(&mut self, store: &Store, log_offset: i64) -> Result<(), StoreError> {
-        // Do nothing if the offset is no longer in the log: retention may have deleted its file during the check.
+        // Retention may have deleted the offset's file during the check.
         let Some(indexer) = store
             .indexer()
             .filter(|_| log_offset >= store.log().min_offset().get())
@@ -165,7 +161,6 @@ impl ScrubPass {
     }
 }
 
-/// Compares records with their entries.
 struct EntryCheck<'a> {
     store: &'a Store,
     /// Cached entries, keyed by the queue's memory address.
@@ -208,8 +203,6 @@ impl EntryCheck<'_> {
         {
             return Ok(());
         }
-        // The entry is wrong. Invalidate the cached block, make the queue's bounds cover the record, and rebuild the
-        // entry.
         *offsets = 0..0;
         queue.extend_to_record(offset, record)?;
         store.reader().rebuild(queue, offset).map(drop)

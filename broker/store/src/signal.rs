@@ -10,7 +10,6 @@ use parking_lot::{Condvar, Mutex};
 /// changing those atomics, call [`Signal::notify`].
 #[derive(Debug, Default)]
 pub struct Signal {
-    /// Number of threads and tasks that wait.
     waiter_count: AtomicUsize,
     /// The wakers of the waiting tasks. This mutex is also the one that threads use with `condvar`.
     wakers: Mutex<Vec<Waker>>,

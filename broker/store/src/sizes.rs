@@ -10,7 +10,6 @@ use crate::index::{find_index_sizes, index_len};
 use crate::io::{Disk, FolderEntry};
 use crate::small_file::read_all;
 
-/// Returns the configuration with the sizes of the existing files.
 pub(crate) fn with_sizes_of_files(
     config: &StoreConfig,
     disk: &dyn Disk,
@@ -66,7 +65,6 @@ pub(crate) fn with_sizes_of_files(
     Ok(effective)
 }
 
-/// Entries of a folder, sorted by name; none if the folder does not exist.
 pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<FolderEntry>, StoreError> {
     disk.list(folder)
         .map_err(|error| StoreError::io(folder, "list", error))
@@ -95,7 +93,6 @@ pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option
     Ok((1..size).contains(&longest).then_some(longest))
 }
 
-/// The length of the longest file, or 0.
 fn longest(files: &[(i64, u64)]) -> u64 {
     files.iter().map(|(_, len)| *len).max().unwrap_or(0)
 }

@@ -9,7 +9,6 @@ use minimq_common::internal::lacks_space;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
-/// The result of verifying a file's checksum line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChecksumStatus {
     Valid,
@@ -18,12 +17,11 @@ pub(crate) enum ChecksumStatus {
     Missing,
 }
 
-/// Appends the checksum line.
 pub(crate) fn with_checksum(lines: &str) -> String {
     format!("{lines}sum\t{:08x}\n", crc32fast::hash(lines.as_bytes()))
 }
 
-/// Splits the checksum line off a text, and verifies it. Returns the other lines and the result.
+/// Returns the lines before the checksum line, and the result of verifying it.
 pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     let last_line_at = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
     let (lines, last_line) = text.split_at(last_line_at);
@@ -39,7 +37,6 @@ pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     }
 }
 
-/// The text of a file, if it exists.
 pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
     if !disk.exists(path) {
         return Ok(None);
@@ -49,7 +46,6 @@ pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, 
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Reads a small file.
 pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
     let len = file.read_at(&mut bytes, 0)?;

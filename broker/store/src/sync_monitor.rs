@@ -196,7 +196,6 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Runs syncs of `each_ms` one after the other.
     fn run(monitor: &SyncMonitor, during_ms: std::ops::Range<u32>, each_ms: u32) {
         for start in during_ms.step_by(each_ms as usize) {
             monitor.finish(monitor.start(start * MS, 0), each_ms * MS);

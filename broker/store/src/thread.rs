@@ -5,7 +5,6 @@ use std::thread::{Builder, JoinHandle};
 
 use crate::error::StoreError;
 
-/// Starts a thread that calls `run` on `part`.
 pub(crate) fn spawn<T: Send + Sync + 'static>(
     name: &str,
     part: &Arc<T>,

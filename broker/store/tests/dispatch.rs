@@ -174,7 +174,6 @@ fn limits_of_count_and_bytes_apply_to_all_but_the_first_message() {
     }
 }
 
-/// Records the calls.
 #[derive(Default)]
 struct Listener {
     waiting: AtomicBool,
@@ -540,7 +539,6 @@ fn mixed_queues(run: usize) -> (SimulatedDisk, Store) {
     (simulated, store)
 }
 
-/// Gets up to 256 messages of queue 0.
 fn get_many(store: &Store, offset: i64) -> (GetResult, Vec<MessageView>) {
     let request = GetRequest {
         topic: "t",

@@ -54,7 +54,6 @@ fn config(root: &Path) -> StoreConfig {
     }
 }
 
-/// Appends until a message is refused.
 fn fill(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> AppendError {
     loop {
         let mut outcomes = Vec::new();
@@ -97,7 +96,6 @@ fn fill_again(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> Syn
     gate.failure().map_or(Ok(()), Err)
 }
 
-/// Whether a store can be opened on a disk without free space.
 #[derive(Clone, Copy, PartialEq)]
 enum OpensFull {
     Yes,

@@ -281,7 +281,6 @@ fn after_a_damaged_head_the_log_continues_at_the_next_record_with_a_queue_entry(
     assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
 }
 
-/// A recorded message, which will be appended again.
 struct Again {
     fields: RecordFields<'static>,
     at: i64,

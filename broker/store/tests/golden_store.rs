@@ -273,7 +273,6 @@ fn a_killed_store_gives_the_answers_of_java() {
     check_all("killed");
 }
 
-/// Removes queues and index.
 fn without_queues(folder: &Path) -> StoreConfig {
     let root = golden("killed", folder);
     std::fs::remove_dir_all(root.join("consumequeue")).unwrap();

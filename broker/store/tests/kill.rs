@@ -162,7 +162,6 @@ fn acknowledged_messages_survive_two_hundred_kills_under_load() {
     println!("{total} messages acknowledged");
 }
 
-/// Opens the store of the killed process and checks it.
 fn check(root: &Path, round: u32, all: &BTreeMap<i64, Acknowledged>) {
     let store = Store::open(&config(root, round), |_| {}).unwrap();
     let report = store.log_store().report();

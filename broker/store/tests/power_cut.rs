@@ -29,24 +29,17 @@ const QUEUES: i32 = 2;
 /// Topic, queue and body length of each.
 type Messages = Vec<(usize, i32, usize)>;
 
-/// An event in the history of a store.
 #[derive(Clone, Debug)]
 enum Event {
-    /// Messages are appended.
     Append(Messages),
-    /// Waits until everything that was appended is flushed.
     WaitFlushed,
-    /// Waits until everything is dispatched.
     Dispatched,
-    /// Does something that takes several steps.
     Do(Work),
     /// A clean stop and a start.
     Reopen,
     /// The process is killed, but the machine continues to run.
     Kill,
-    /// The power is cut.
     Cut(Kept),
-    /// The power is cut during something that takes several steps.
     Interrupted(Work, Interruption),
 }
 
@@ -55,15 +48,12 @@ enum Event {
 enum Work {
     /// Writes queues and index to disk, and then the checkpoint.
     FlushQueues,
-    /// A topic is deleted.
     DeleteTopic(usize),
     /// Deletes the oldest file of the log, and the files that only refer to it.
     Clean,
     /// Deletes the queues whose messages are all deleted.
     CleanExpired,
-    /// Appends messages, for which new files may be needed.
     Append(Messages),
-    /// A clean stop.
     Close,
     /// A start after the process was killed.
     Start,
@@ -140,7 +130,6 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// The settings of a store and its disk.
 #[derive(Clone, Copy, Debug)]
 struct Setup {
     /// Whether appends write to the disk, as on file systems that need new blocks for each write.
@@ -172,7 +161,6 @@ fn setup() -> impl Strategy<Value = Setup> {
     })
 }
 
-/// A message that was appended.
 #[derive(Clone, Debug)]
 struct Stored {
     topic: usize,
@@ -188,7 +176,6 @@ struct Stored {
 /// What is known about a message if the power was cut while its topic was being deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
-    /// It does not belong to a deleted topic.
     None,
     /// It was sent before the deletion. Either all such messages are deleted now, or none.
     Before,
@@ -320,7 +307,6 @@ impl World {
         self.store = Some(self.try_open().unwrap());
     }
 
-    /// Kills the process.
     fn kill(&mut self) {
         // Waits for threads that are still sending, because the last owner of the store ends the store's threads.
         let store = self.store.take().unwrap();
@@ -357,7 +343,7 @@ impl World {
         assert!(self.store().dispatcher().wait_for(limit, LONG));
     }
 
-    /// Does something that takes several steps. After an error, only some of them may be done.
+    /// After an error, only some steps of the work may be done.
     fn work(&mut self, work: &Work) -> Result<(), StoreError> {
         match work {
             Work::FlushQueues => self.store().flush_queues(),
@@ -400,7 +386,6 @@ impl World {
         }
     }
 
-    /// Cuts the power during `work`.
     fn interrupt(&mut self, work: &Work, when: &Interruption) {
         match work {
             Work::Start => self.kill(),
@@ -434,7 +419,6 @@ impl World {
         self.disk.fail_power_before(when.changes);
         let result = self.work(work);
         let failed = self.disk.has_power_failed();
-        // If the power was not cut, there must be no error.
         assert!(failed || result.is_ok(), "{result:?}");
         if let Work::DeleteTopic(topic) = work {
             self.deleted(*topic, result.is_ok());
@@ -461,7 +445,7 @@ impl World {
         self.cut(when.kept);
     }
 
-    /// Called after a topic was deleted. `surely` is false if the deletion may have failed.
+    /// `surely` is false if the deletion may have failed.
     fn deleted(&mut self, topic: usize, surely: bool) {
         if !surely {
             let all = self

@@ -15,8 +15,7 @@ use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
 
-/// Creates a store with three full log files and a fourth one. Its clock shows the next `hour` (UTC) that is at least
-/// `age` after they were written.
+/// Creates a store with three full log files and a fourth one, and returns it with its clock.
 fn store(config: &StoreConfig) -> (Store, Arc<AtomicI64>) {
     store_on(config, Arc::new(RealDisk))
 }

@@ -160,7 +160,7 @@ fn a_record_without_room_for_a_seal_is_stored_and_sound() {
             assert_eq!(is_sealed(&record), room > SEAL_LEN);
         }
     }
-    // 0.1.4 would move this one with its seal at the end, since it has no room for the due time.
+    // Release 0.1.4 would move this one with its seal at the end, since it has no room for the due time.
     let properties = properties_of(MAX_PROPERTIES_LEN - SEAL_LEN - 28);
     assert!(!is_sealed(&stored(message(
         SCHEDULE_TOPIC,

@@ -1,6 +1,4 @@
-//! The active commit-log file, to which messages are appended. Written bytes become visible to readers when they
-//! are *published*. A full file ends with an *end mark*, RocketMQ's blank record, which covers the unused rest of the
-//! file.
+//! The last file of the commit log, to which messages are appended.
 
 use std::sync::Arc;
 
@@ -11,7 +9,6 @@ use crate::commit_log::preallocator::{PreallocatedFile, refusal_of};
 use crate::error::{Refusal, StoreError};
 use crate::region::RegionWriter;
 
-/// The last file of the log, with its write position.
 #[derive(Debug)]
 pub(super) struct ActiveFile {
     pub(super) file: Arc<LogFile>,
@@ -26,13 +23,12 @@ impl ActiveFile {
         }
     }
 
-    /// Offset of the next byte in the log.
     pub(super) fn next_offset(&self) -> i64 {
         self.file.base + self.writer.position() as i64
     }
 
-    /// Writes any buffered bytes to the file (`save`), and makes them visible to readers. If that fails, for example on
-    /// a full disk, all unpublished bytes are discarded.
+    /// Makes the written bytes visible to readers. If they cannot be saved, for example on a full disk, all unpublished
+    /// bytes are discarded.
     pub(super) fn publish(&mut self) -> Result<(), Arc<Refusal>> {
         if let Err(error) = self.writer.save() {
             self.writer.rewind(self.writer.region().published());
@@ -43,8 +39,8 @@ impl ActiveFile {
         Ok(())
     }
 
-    /// Finishes the file: writes an end mark (the remaining length and a magic number) if it fits, and then moves the
-    /// write position to the end of the file without overwriting the bytes in between.
+    /// Writes an end mark if it fits, and moves the write position to the end of the file without overwriting the bytes
+    /// in between.
     pub(super) fn end_file(&mut self) -> Result<(), Arc<Refusal>> {
         let remaining_len = self.writer.room();
         if let Some(end_mark) = self.writer.next(BLANK_LEN) {

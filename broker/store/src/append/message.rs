@@ -1,8 +1,5 @@
 //! A message to append to the commit log, and the work that is done before the append lock is taken: validation, record
 //! length and body checksum.
-//!
-//! The store adds the property `__CRC32#` to a record, with a checksum of the record. The protocol crate calls that
-//! property the *seal*.
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -80,24 +77,21 @@ impl AppendResult {
 /// Result of one message.
 pub type AppendOutcome = Result<AppendResult, AppendError>;
 
-/// What is computed for a message before the append lock is taken.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedMessage {
     /// Length of the record; 0 if the message was refused.
     pub(crate) len: usize,
-    /// The part of `len` that the checksum property takes.
+    /// The part of `len` that the seal takes.
     pub(crate) checksum_len: usize,
     pub(crate) body_hash: BodyHash,
-    /// The properties to store instead of the message's, if those contain the checksum property of another record.
+    /// The properties to store instead of the message's, if those contain the seal of another record.
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
-    /// What the dispatcher, which builds the consume queues, needs from the properties, so that it need not parse the
-    /// record. `None` if the message was refused, or if the dispatcher has to parse the record anyway (delayed
-    /// messages).
+    /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
+    /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
     pub(crate) digest: Option<PropertiesDigest>,
     pub(crate) refused: Option<AppendError>,
 }
 
-/// Limits for messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) max_message_size: usize,
@@ -105,7 +99,6 @@ pub(crate) struct Limits {
 }
 
 impl AppendMessage<'_> {
-    /// Checks the message and computes what needs no lock.
     pub(crate) fn prepare(&self, limits: Limits) -> PreparedMessage {
         let cleaned_properties = self.properties_without_checksum();
         let message = self.with_properties(cleaned_properties.as_ref());
@@ -115,8 +108,8 @@ impl AppendMessage<'_> {
                 ..PreparedMessage::default()
             },
             Ok(len) => {
-                // The body CRC does not affect lengths, so pass 0 for it. The record must leave `BLANK_LEN` bytes of a
-                // file free, for the blank record that ends the file.
+                // The body CRC does not affect lengths, so pass 0 for it. The record must leave room for the file's end
+                // mark.
                 let checksum_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
                 PreparedMessage {
                     len: len + checksum_len,
@@ -134,9 +127,8 @@ impl AppendMessage<'_> {
         }
     }
 
-    /// Returns the properties without the checksum property, which an application sends along when it forwards a
-    /// consumed message. `None` if there is no such property, or if the properties are invalid, so that the message
-    /// will be refused.
+    /// Returns the properties without the seal, which an application sends along when it forwards a consumed message.
+    /// `None` if there is no seal, or if the properties are invalid, so that the message will be refused.
     fn properties_without_checksum(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
         let has_checksum = texts
@@ -147,13 +139,12 @@ impl AppendMessage<'_> {
         }
         let mut cleaned_properties = PropertiesBuf::new();
         for text in texts {
-            // Iterating over properties skips the checksum property.
+            // Iterating over properties skips the seal.
             cleaned_properties.extend(Properties::from_bytes(text), |_| true);
         }
         Some(cleaned_properties)
     }
 
-    /// Returns the message with `replacement` as its properties, or unchanged for `None`.
     pub(crate) fn with_properties<'m>(
         &'m self,
         replacement: Option<&'m PropertiesBuf>,
@@ -165,7 +156,7 @@ impl AppendMessage<'_> {
         })
     }
 
-    /// Validates the message, and returns the length of its record without the checksum property.
+    /// Returns the length of the record without the seal.
     fn validated_len(&self, limits: Limits) -> Result<usize, AppendError> {
         let (body_len, topic_len) = (self.body.len(), self.topic.len());
         if body_len > limits.max_message_size {
@@ -186,8 +177,7 @@ impl AppendMessage<'_> {
                 len: properties_len,
             });
         }
-        // Refuse properties that look like a torn write (invalid UTF-8, or certain zero bytes). Recovery would take
-        // their record for one that a crash has interrupted.
+        // Recovery would take a record with such properties for one that a crash has interrupted.
         if is_torn(self.properties)
             || (!self.appended_properties.is_empty() && is_torn(self.appended_properties))
         {
@@ -204,7 +194,7 @@ impl AppendMessage<'_> {
         Ok(len)
     }
 
-    /// The fields of the record. Offsets and store time are set under the lock.
+    /// Offsets and store time are set later, under the lock.
     pub(crate) fn fields(&self, body_crc: i32) -> RecordFields<'_> {
         RecordFields {
             topic: self.topic,

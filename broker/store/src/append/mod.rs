@@ -2,17 +2,13 @@
 //!
 //! Limits, lengths and body checksums are computed before the append lock is taken ([`message`]). Under the lock, for
 //! at most 64 messages or 256 KiB, each message gets its queue offset, and its record is written to its final position
-//! and checksummed. Then the records are *published* together: the end up to which readers see the log is advanced.
+//! and checksummed. Then the records are published together.
 //!
-//! An append does not wait for the disk. Another thread (`commit_log::preallocator`) creates files and prepares their
-//! memory pages in advance. If it is behind, there is no *room*, and the caller gets a [`RoomTicket`] on which to wait
-//! before it retries. There is no allocation per message or batch once the scratch memory has grown.
+//! An append does not wait for the disk. If the preallocator is behind, there is no *room*, and the caller gets a
+//! [`RoomTicket`] on which to wait before it retries. There is no allocation per message or batch once the scratch
+//! memory has grown.
 //!
-//! The `Gate` decides whether the store accepts appends at all. The *journal* is the broker's metadata (topics, groups,
-//! offsets), stored as records in this same log.
-//!
-//! A *unit* is stored or refused as a whole: one message, or one client batch. An *end mark* is the blank record of
-//! `BLANK_LEN` bytes that closes a full file. The *spare* is the preallocated next file.
+//! A *unit* is stored or refused as a whole: one message, or one client batch.
 //!
 //! Lock order: the append lock, then the preallocator's state, then the log's file list. None of them is held during
 //! I/O, with one exception: on file systems where records are written with system calls instead of through a memory map
@@ -48,9 +44,8 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recent_records::RecentRecord;
 use crate::region::RegionWriter;
 
-/// Maximum number of messages for which the lock is held.
 const MAX_MESSAGES_PER_LOCK: usize = 64;
-/// Maximum number of bytes for which the lock is held. A single message or batch may be longer.
+/// A single unit may be longer.
 const MAX_BYTES_PER_LOCK: usize = 256 * 1024;
 /// The lock's hold time is measured for one in this many acquisitions.
 const LOCK_TIMING_INTERVAL: u64 = 64;
@@ -69,7 +64,6 @@ pub enum Appended {
 /// Who wakes the background threads that wait for new records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notify {
-    /// The append itself.
     Now,
     /// The caller, soon after the append.
     ByCaller,
@@ -92,7 +86,6 @@ pub enum Author<'a> {
     },
 }
 
-/// Appends to the log.
 #[derive(Debug)]
 pub(crate) struct Appender {
     log: Arc<CommitLog>,
@@ -119,8 +112,7 @@ struct State {
     current: Option<ActiveFile>,
     queues: QueueOffsets,
     lock_acquisitions: u64,
-    /// The records written since the lock was taken. They are cached for the threads that build consume queues and
-    /// index.
+    /// The records written since the lock was taken, for the cache of recent records.
     written: Vec<RecentRecord>,
     /// The length of the last append for which the disk had no room.
     refused_len: usize,
@@ -151,7 +143,6 @@ impl State {
     }
 }
 
-/// Why the lock was released.
 enum LockedAppend {
     /// This many messages have their outcomes.
     Done(usize),
@@ -165,7 +156,7 @@ thread_local! {
 }
 
 impl Appender {
-    /// Appends to the end of `log`, whose last file is `current`.
+    /// `current` is the last file of `log`.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         preallocator: Arc<Preallocator>,
@@ -270,7 +261,6 @@ impl Appender {
         Appended::All
     }
 
-    /// Takes the lock once, writes units up to the per-lock limits, and publishes them together.
     fn append_under_lock(
         &self,
         author: Author<'_>,
@@ -295,7 +285,6 @@ impl Appender {
             .is_multiple_of(LOCK_TIMING_INTERVAL)
             .then_some(locked_at);
 
-        // Write the units. `done` counts the messages that have an outcome, whether stored or refused.
         let first_outcome = outcomes.len();
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
         let mut has_room = true;
@@ -333,7 +322,6 @@ impl Appender {
             }
             done += unit_size;
         }
-        // Publish the written records to readers. If that fails, all of them are refused after all.
         if stored > 0
             && let Some(current) = &mut state.current
         {
@@ -382,7 +370,7 @@ impl Appender {
         }
     }
 
-    /// Stores or refuses one unit, whose records take `len` bytes. `now` becomes their store time.
+    /// `len` is the length of the unit's records, and `now` becomes their store time.
     fn append_unit(
         &self,
         state: &mut State,
@@ -538,7 +526,6 @@ impl Appender {
         self.check_pages_ready(current, len + BLANK_LEN)
     }
 
-    /// Sets how many bytes at the end of the last file are withheld from producers while there is no next file.
     pub(crate) fn set_journal_headroom(&self, bytes: usize) {
         self.journal_headroom.store(bytes, Ordering::Relaxed);
     }
@@ -562,7 +549,7 @@ impl Appender {
         self.preallocator.check_ready(end)
     }
 
-    /// Ends the current file and starts the next one. Errors are those of `Appender::ensure_room`.
+    /// Errors are those of `Appender::ensure_room`.
     fn roll(&self, state: &mut State) -> Result<(), Option<Arc<Refusal>>> {
         let base = match &mut state.current {
             Some(current) => {
@@ -589,7 +576,6 @@ impl Appender {
         Ok(())
     }
 
-    /// Sets the maximum length of a body.
     pub(crate) fn set_max_message_size(&self, bytes: usize) {
         self.max_message_size.store(bytes, Ordering::Relaxed);
     }
@@ -608,7 +594,6 @@ impl Appender {
         1 + now.duration_since(self.started).as_millis() as i64
     }
 
-    /// Calls `work` with the table of queue offsets.
     pub(crate) fn with_queues<R>(&self, work: impl FnOnce(&mut QueueOffsets) -> R) -> R {
         work(&mut self.state.lock().queues)
     }
@@ -625,15 +610,14 @@ impl Appender {
     }
 }
 
-/// The result of appending a *unit*: one message, or one whole client batch.
 enum UnitOutcome {
     Stored,
     Refused,
     NoRoom,
 }
 
-/// Returns the total length of the unit's records. If they would not fit into one file, first drops the optional
-/// property with each record's checksum.
+/// Returns the total length of the unit's records. If they would not fit into one file, first drops their seals, which
+/// are optional.
 fn len_after_fitting_to_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
     let len = |unit: &[PreparedMessage]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
     if len(unit) + BLANK_LEN > file_size {
@@ -644,7 +628,7 @@ fn len_after_fitting_to_file(unit: &mut [PreparedMessage], file_size: usize) -> 
     len(unit)
 }
 
-/// Number of messages at the front that must be stored together: one, or a whole batch.
+/// Number of messages in the first unit.
 fn unit_len(messages: &[AppendMessage<'_>]) -> Option<usize> {
     let (_, rest) = messages.split_first()?;
     Some(

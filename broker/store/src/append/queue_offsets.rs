@@ -9,7 +9,7 @@ use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, TRANSACTION_NONE, t
 /// Queue ids below this are stored in an array for each topic, because topics have few queues, numbered from 0.
 const DENSE_QUEUE_IDS: usize = 1024;
 
-/// Next offsets by topic and queue id. A new queue starts at 0.
+/// A new queue starts at 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueOffsets {
     /// Index of each topic in `offsets`.
@@ -25,13 +25,12 @@ struct TopicOffsets {
     sparse: HashMap<i32, i64>,
 }
 
-/// Whether a message with these flags gets a queue offset. Prepared and rolled-back transactional messages do not.
 pub(crate) fn has_queue_offset(sys_flag: i32) -> bool {
     matches!(transaction(sys_flag), TRANSACTION_NONE | TRANSACTION_COMMIT)
 }
 
 impl QueueOffsets {
-    /// The next offset of a queue, for reading and changing. Allocates only for a new queue.
+    /// Allocates only for a new queue.
     pub(crate) fn next_mut(&mut self, topic: &str, queue_id: i32) -> &mut i64 {
         let topic_index = match &self.last_lookup {
             Some((last, topic_index)) if last == topic => *topic_index,
@@ -49,7 +48,7 @@ impl QueueOffsets {
         }
     }
 
-    /// The topic's index in `offsets`. Adds the topic if it is new, and caches the result.
+    /// Adds the topic if it is new, and caches the result.
     fn topic_index(&mut self, topic: &str) -> usize {
         let topic_index = match self.topics.get(topic) {
             Some(topic_index) => *topic_index,
@@ -71,7 +70,6 @@ impl QueueOffsets {
         topic_index
     }
 
-    /// The next offset of a queue, if the queue is known.
     pub(crate) fn get(&self, topic: &str, queue_id: i32) -> Option<i64> {
         let topic = self.offsets.get(*self.topics.get(topic)?)?;
         match usize::try_from(queue_id) {
@@ -115,7 +113,6 @@ impl QueueOffsets {
         }
     }
 
-    /// Increases the next offset of a queue to `offset`. Never decreases it.
     pub(crate) fn raise(&mut self, topic: &str, queue_id: i32, offset: i64) {
         let next = self.next_mut(topic, queue_id);
         *next = offset.max(*next);
@@ -128,7 +125,6 @@ impl QueueOffsets {
         }
     }
 
-    /// Resets one queue, so that it starts at 0 again.
     pub(crate) fn forget_queue(&mut self, topic: &str, queue_id: i32) {
         if self.get(topic, queue_id).is_some() {
             *self.next_mut(topic, queue_id) = 0;

@@ -3,12 +3,7 @@
 //!
 //! All records are checked before the append lock is taken, including their bodies, so that only valid records are
 //! written. Under the lock they are copied, one file at a time, and the next offsets of their queues are updated, so
-//! that the slave can become a master. An *end mark* is the blank record that covers the unused rest of a full file.
-//!
-//! There are three entry points, which all end in `append_bytes`: `append_records` for intact records, `append_hole`
-//! for a range that is corrupt at the master too, and `append_replica` for unchecked bytes. None of them waits for
-//! room. If a background thread (the *preallocator*) has not prepared the file yet, they return `Waiting` with a ticket
-//! to wait on.
+//! that the slave can become a master.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -39,8 +34,7 @@ pub enum ReplicaAppended {
         /// The log's end now.
         end: PhysicalOffset,
     },
-    /// No bytes were appended, because the preallocator thread has not prepared the file's pages yet. The caller can
-    /// wait for that with the ticket.
+    /// No bytes were appended, because the file's pages are not prepared yet. Wait with the ticket.
     Waiting(RoomTicket),
     /// No bytes were appended, because the log ends at another offset.
     WrongPlace {
@@ -55,7 +49,6 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
-    /// Converts the result of an append at offset `at`. An offset mismatch becomes an error.
     fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
@@ -130,7 +123,6 @@ impl<'a> FileChunk<'a> {
                         reason,
                     });
                 }
-                // An end mark whose size does not reach exactly to the end of the local file.
                 Step::Nothing { .. } if read_i32(rest, MAGIC_AT) == Some(MAGIC_BLANK) => {
                     return Err(size_mismatch);
                 }
@@ -140,7 +132,6 @@ impl<'a> FileChunk<'a> {
                         reason,
                     });
                 }
-                // The bytes end in the middle of a record.
                 Step::CaughtUp => return Err(ReplicaError::CutShort { at: record_offset }),
             }
         }
@@ -148,7 +139,7 @@ impl<'a> FileChunk<'a> {
         Ok(Self { at, bytes, records })
     }
 
-    /// Updates the queue offsets. Returns the store time of the last record, or `last_timestamp` if there is none.
+    /// Returns the store time of the last record, or `last_timestamp` if there is none.
     fn update_queue_offsets(&self, queues: &mut QueueOffsets, last_timestamp: i64) -> i64 {
         self.records
             .iter()
@@ -200,8 +191,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// Appends a *hole*: bytes of one file that are corrupt in the master's log too. They are added to `damage`, the
-    /// list of corrupt ranges, before a reader can see them.
+    /// Appends a *hole*: bytes of one file that are damaged in the master's log too. They are added to `damage` before
+    /// a reader can see them.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,
@@ -210,7 +201,7 @@ impl Appender {
         state: DamageState,
     ) -> Result<Appended, ReplicaError> {
         let range = at.get()..at.get() + bytes.len() as i64;
-        // If the corrupt record can still be parsed, advance its queue's next offset, so that its offset is not
+        // If the damaged record can still be parsed, advance its queue's next offset, so that its offset is not
         // assigned again.
         let record = match classify(bytes, range.start, range.end, VerifyBody::Crc) {
             Step::Damaged { record, .. } => record,
@@ -277,8 +268,6 @@ impl Appender {
             .store(self.uptime_ms(Instant::now()), Ordering::Relaxed);
         memory.copy_from_slice(bytes);
         current.writer.advance(bytes.len());
-        // Publishing has two steps: this one for the bytes in the file, which can fail on a full disk, and
-        // `log.publish` below, which moves the log's end for readers.
         let published = current.publish();
         self.locked_since_ms.store(0, Ordering::Relaxed);
         published.map_err(AppendError::NoNextFile)?;
@@ -294,8 +283,7 @@ impl Appender {
         })
     }
 
-    /// Starts the next file if the current one is full, and makes sure that the pages for the next `len` bytes are
-    /// ready. `Err(None)` means that there will be room soon, and `Err(Some(reason))` that there will not.
+    /// Errors are those of `Appender::ensure_room`.
     fn ensure_replica_room(
         &self,
         state: &mut State,

@@ -25,8 +25,7 @@ pub(crate) struct Descriptor {
 
 impl Descriptor {
     pub(crate) fn new(file: Arc<dyn DiskFile>, cache: Arc<OpenFiles>, reopen: Reopen) -> Self {
-        // The cache identifies a file by a sequence of files and a start offset in it. A fresh sequence id makes this
-        // key unique, so the offset does not matter.
+        // A fresh sequence id makes the cache key unique, so `start` does not matter.
         let id = FileId {
             sequence_id: cache.new_sequence_id(),
             start: 0,
@@ -55,8 +54,8 @@ impl Descriptor {
         }
         match (self.reopen)() {
             Ok(file) => {
-                // Set the read-ahead hint again, since it was lost when the file was closed. Only old files get closed,
-                // and those are read sequentially.
+                // The read-ahead hint was lost when the file was closed. Only old files get closed, and those are read
+                // sequentially.
                 file.expect_sequential_reads();
                 self.cache.insert(self.id, Arc::clone(&file));
                 Ok(file)
@@ -67,7 +66,6 @@ impl Descriptor {
         }
     }
 
-    /// Opens the file if necessary, and keeps it open until `unpin`.
     pub(super) fn pin(&self) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.get_or_open()?;
         *self.pinned.write() = Some(Arc::clone(&file));

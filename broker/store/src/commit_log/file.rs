@@ -1,9 +1,7 @@
-//! One file of the commit log: reading, mapping and syncing it. Offsets are those of the whole log unless stated
-//! otherwise.
+//! One file of the commit log. Offsets are those of the whole log unless stated otherwise.
 //!
-//! A file's descriptor may be closed while it is unused, and is reopened on demand, unless it is *pinned*. A file that
-//! is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a closed
-//! file.
+//! A file that is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a
+//! closed file.
 
 use std::fmt;
 use std::io;
@@ -22,7 +20,7 @@ use crate::region::Region;
 /// If a part of a file cannot be read, blocks of this size are skipped.
 const SALVAGE_BLOCK: usize = 4096;
 
-/// Whether reads use the page cache or bypass it. The cache may have intact bytes that are corrupt on disk, and the
+/// Whether reads use the page cache or bypass it. The cache may have intact bytes that are damaged on disk, and the
 /// reverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadFrom {
@@ -30,11 +28,9 @@ pub(crate) enum ReadFrom {
     Disk,
 }
 
-/// A file of the log: its offset, its descriptor and, for recent messages, its mapping.
 pub(crate) struct LogFile {
     /// Log offset of the file's first byte.
     pub(crate) base: i64,
-    /// Length of the file: `mappedFileSizeCommitLog`.
     pub(crate) size: i64,
     pub(crate) path: PathBuf,
     descriptor: Arc<Descriptor>,
@@ -62,7 +58,6 @@ impl LogFile {
         }
     }
 
-    /// Another handle of this file, only for reading.
     pub(crate) fn for_reading(&self, read_from: ReadFrom) -> Self {
         Self {
             read_from,
@@ -89,7 +84,7 @@ impl LogFile {
     }
 
     /// The log offset up to which the file's blocks have been written, with records or with the zeros that the
-    /// preallocator thread writes ahead of appends.
+    /// preallocator writes ahead of appends.
     pub(crate) fn zeroed_to(&self) -> i64 {
         self.zeroed_to.load(Ordering::Acquire)
     }
@@ -98,12 +93,10 @@ impl LogFile {
         self.zeroed_to.store(to, Ordering::Release);
     }
 
-    /// Log offset of the first byte after the file.
     pub(crate) fn end(&self) -> i64 {
         self.base + self.size
     }
 
-    /// The file's memory mapping, if it is mapped.
     pub(crate) fn region(&self) -> Option<Arc<Region>> {
         self.region.read().clone()
     }
@@ -142,7 +135,6 @@ impl LogFile {
         let Some(file) = self.descriptor.pinned() else {
             return Ok(());
         };
-        // Sync only the range if the mapping supports that, and otherwise the whole file.
         let synced = self
             .region()
             .and_then(|region| region.sync(self.local_range(from, to)));
@@ -155,7 +147,6 @@ impl LogFile {
         Ok(())
     }
 
-    /// The positions in this file that the range `[from, to)` of log offsets covers.
     fn local_range(&self, from: i64, to: i64) -> Range<usize> {
         let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
         within(from)..within(to)
@@ -207,7 +198,7 @@ impl LogFile {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
             return Ok((available, false));
         }
-        // The read has failed. Retry block by block, to save all but the bad blocks.
+        // Retry block by block, to save all but the bad blocks.
         let mut skipped_block = false;
         let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));
@@ -223,7 +214,6 @@ impl LogFile {
         Ok((available, skipped_block))
     }
 
-    /// The position of a log offset inside of the file.
     pub(crate) fn position_of(&self, at: i64) -> u64 {
         debug_assert!(at >= self.base && at <= self.end());
         u64::try_from(at - self.base).unwrap_or(0)

@@ -1,5 +1,4 @@
-//! The folders that hold the commit log's files (`MappedFileQueue` of RocketMQ 4.9.8): loads the files at startup,
-//! chooses the folder for a new file, creates files, and computes disk usage.
+//! The folders that hold the commit log's files (`MappedFileQueue` of RocketMQ 4.9.8).
 //!
 //! All files have the same `size`. Each is named after its `base`, the log offset of its first byte.
 
@@ -15,7 +14,6 @@ use crate::io::{Disk, DiskFile, Space};
 /// A folder whose disk usage exceeds this percentage gets no new files, unless all folders exceed it.
 const AVOID_ABOVE_PERCENT: u64 = 85;
 
-/// The folders of the log.
 #[derive(Clone, Debug)]
 pub(crate) struct LogFolders {
     writable: Vec<PathBuf>,
@@ -35,13 +33,12 @@ impl LogFolders {
         }
     }
 
-    /// The folders for new files.
     pub(crate) fn writable(&self) -> &[PathBuf] {
         &self.writable
     }
 
-    /// The path for a new file. Files are spread round-robin by their number over the folders that are not nearly full,
-    /// or over all folders if all are. `None` if no folder is writable.
+    /// Files are spread round-robin by their number over the folders that are not nearly full, or over all folders if
+    /// all are. `None` if no folder is writable.
     pub(crate) fn path_for_new_file(
         &self,
         disk: &dyn Disk,
@@ -180,12 +177,10 @@ pub(crate) fn bytes_below(space: Space, percent: u64) -> u64 {
     allowed.saturating_sub(used)
 }
 
-/// Name of the file that starts at `base`, with at least 20 digits.
 pub(crate) fn file_name(base: i64) -> String {
     format!("{base:020}")
 }
 
-/// The offset in a file name. `None` if it is not a file of the log.
 pub(crate) fn base_of(name: &str) -> Option<i64> {
     let digits = name.len() >= 20 && name.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| name.parse().ok()).flatten()

@@ -1,20 +1,8 @@
 //! The commit log: all messages in one sequence of bytes, divided into files of equal size (`MappedFileQueue` of
 //! RocketMQ 4.9.8).
 //!
-//! | module | what |
-//! |---|---|
-//! | `file` | one file |
-//! | `descriptor` | keeps a file open, or reopens it on demand |
-//! | `folders` | loads the files at startup, and chooses the folder for a new one |
-//! | [`scanner`] | records one after the other, for dispatch and recovery |
-//! | `resync` | finds the intact records around a corrupt range |
-//! | `preallocator` | files and pages made ready before they are needed |
-//!
 //! Three offsets describe the log: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up
-//! to here, also called the max offset). Appending, flushing and recovery are in sibling modules.
-//!
-//! The newest bytes are *hot*: they are read from the memory mapping. Older, *cold* bytes are read from the files.
-//! To *dispatch* a record is to add it to its consume queue.
+//! to here, also called the max offset).
 
 pub(crate) mod descriptor;
 pub(crate) mod file;
@@ -197,12 +185,10 @@ impl CommitLog {
         &self.extended
     }
 
-    /// The signal that wakes the flush thread when there is something to flush at once.
     pub(crate) fn flush_requested(&self) -> &Signal {
         &self.flush_requested
     }
 
-    /// Notifies the threads that have work after an append.
     pub(crate) fn notify_appended(&self) {
         self.extended.notify();
         // With `SYNC_FLUSH`, the dispatcher has no work until the sync has ended.
@@ -212,7 +198,6 @@ impl CommitLog {
         self.notify_flusher();
     }
 
-    /// Notifies only the flush thread.
     pub(crate) fn notify_flusher(&self) {
         if self.flush_on_append.load(Ordering::Relaxed) {
             self.flush_requested.notify();
@@ -401,7 +386,6 @@ impl CommitLog {
             .map_err(|error| StoreError::io(&file.path, "stat", error))
     }
 
-    /// The file that contains the byte at `at`.
     pub(crate) fn file_at(&self, at: i64) -> Option<Arc<LogFile>> {
         let files = self.files.read();
         let index = files.partition_point(|file| file.end() <= at);
@@ -417,7 +401,6 @@ impl CommitLog {
         rest.take_while(|file| file.base < to).cloned().collect()
     }
 
-    /// Adds the next file.
     pub(crate) fn push_file(&self, file: Arc<LogFile>) {
         let mut files = self.files.write();
         debug_assert!(files.last().is_none_or(|last| last.end() <= file.base));
@@ -437,7 +420,6 @@ impl CommitLog {
         self.assert_order();
     }
 
-    /// Records that everything below `end` is on disk.
     pub(crate) fn set_flushed(&self, end: i64) {
         let old_end = self.flushed.fetch_max(end, Ordering::AcqRel);
         let bytes = end - old_end;
@@ -451,7 +433,6 @@ impl CommitLog {
         self.notify_if_limit_passes(old_end);
     }
 
-    /// A moving average of the bytes per flush.
     pub(crate) fn average_flush_bytes(&self) -> i64 {
         self.average_flush_bytes.load(Ordering::Relaxed)
     }

@@ -2,10 +2,9 @@
 //! or waits for a disk. One thread prepares pages, another one the next file: syncing a new file may take a second on a
 //! busy disk, and pages are needed meanwhile.
 //!
-//! An append may write up to the log offset `ready_until`. This offset can be in the preallocated next file,
-//! the *spare*, which is allocated, synced and mapped before the current file is full. The distance between the last
-//! append and `ready_until` depends on the load: it is short while few messages arrive, and doubles while appends use
-//! it up quickly.
+//! An append may write up to the log offset `ready_until`. This offset can be in the spare, which is allocated, synced
+//! and mapped before the current file is full. The distance between the last append and `ready_until` depends on the
+//! load: it is short while few messages arrive, and doubles while appends use it up quickly.
 //!
 //! An append first takes a `ticket`, and then calls `check_ready` for its pages, and `check_spare` and `take_spare` if
 //! it needs the next file. If they are not ready, its caller waits with the ticket (`wait`, or `changed_since` in async
@@ -56,7 +55,6 @@ const SYNCED_STEP: i64 = 512 << 10;
 const SYNCED_PIECE: usize = 4 << 10;
 /// From this average size of flushes on, synced zeros cost more time than they save.
 const LARGE_FLUSH: i64 = 32 << 10;
-/// A failed attempt to get a file or pages is repeated after this time.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// If pages are needed again within this time, the load is high.
 const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
@@ -65,7 +63,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Unsynced files may take this fraction (1/n) of the capacity of the log's cache of open files.
 const UNSYNCED_DIVISOR: usize = 8;
 
-/// The outcome of one step of the work on spare files.
 enum SpareStep {
     Created,
     Failed,
@@ -77,14 +74,12 @@ enum SpareStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomTicket(u64);
 
-/// The next file, ready to be written.
 #[derive(Debug)]
 pub(crate) struct PreallocatedFile {
     pub(crate) file: Arc<LogFile>,
     pub(crate) writer: RegionWriter,
 }
 
-/// Prepares pages and the next file ahead of the appends.
 #[derive(Debug)]
 pub(crate) struct Preallocator {
     log: Arc<CommitLog>,
@@ -103,7 +98,6 @@ pub(crate) struct Preallocator {
     generation: AtomicU64,
     page_signal: Signal,
     pages_requested: AtomicBool,
-    /// Notified when there is no spare file.
     spare_requested: Signal,
     stop: AtomicBool,
     state: Mutex<State>,
@@ -123,7 +117,6 @@ struct State {
 }
 
 impl State {
-    /// Offset of the spare file, if it has to be created.
     fn missing_spare_base(&self) -> Option<i64> {
         self.next_base.filter(|_| self.spare.is_none())
     }
@@ -172,7 +165,6 @@ impl Preallocator {
         }
     }
 
-    /// Starts the threads.
     pub(crate) fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, StoreError> {
         Ok(vec![
             thread::spawn("store-pages", self, Self::run_pages)?,
@@ -180,7 +172,6 @@ impl Preallocator {
         ])
     }
 
-    /// Tells the threads to end.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         self.page_signal.notify();
@@ -214,14 +205,13 @@ impl Preallocator {
         Err(self.state.lock().page_refusal.clone())
     }
 
-    /// Called after an append that ended at `end`. Wakes the page thread if prepared pages run low.
+    /// Wakes the page thread if prepared pages run low.
     pub(crate) fn on_appended(&self, end: i64) {
         if end >= self.wake_at.load(Ordering::Relaxed) {
             self.wake_page_thread();
         }
     }
 
-    /// Checks that the spare exists and starts at `base`. The errors are those of `State::check_spare`.
     pub(crate) fn check_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
         self.state.lock().check_spare(base)
     }
@@ -245,7 +235,7 @@ impl Preallocator {
         })
     }
 
-    /// Takes the next file. Errors are those of `Preallocator::check_spare`.
+    /// Errors are those of `Preallocator::check_spare`.
     pub(crate) fn take_spare(&self, base: i64) -> Result<PreallocatedFile, Option<Arc<Refusal>>> {
         let mut state = self.state.lock();
         state.check_spare(base)?;
@@ -272,7 +262,7 @@ impl Preallocator {
         true
     }
 
-    /// A ticket for the present state. Get it before checking for room.
+    /// Take the ticket before checking for room.
     pub(crate) fn ticket(&self) -> RoomTicket {
         RoomTicket(self.generation.load(Ordering::Acquire))
     }
@@ -334,7 +324,6 @@ impl Preallocator {
         self.page_signal.notify();
     }
 
-    /// Changes the state and wakes all who wait for a change.
     fn update_and_notify<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -346,7 +335,6 @@ impl Preallocator {
         result
     }
 
-    /// The loop of the thread that creates spare files.
     fn run_spares(&self) {
         while !self.stop.load(Ordering::Acquire) {
             match self.ensure_spare() {
@@ -371,7 +359,6 @@ impl Preallocator {
         }
     }
 
-    /// Makes the next spare file if one is missing, and measures the disk.
     fn ensure_spare(&self) -> SpareStep {
         let missing = self.state.lock().missing_spare_base();
         let created = missing.map(|base| self.make_spare(base));
@@ -419,7 +406,6 @@ impl Preallocator {
         files
     }
 
-    /// The loop of the page thread: keeps `ahead` bytes ready after the log's end, and sleeps until appends need more.
     fn run_pages(&self) {
         let mut ahead = self.min_ahead_bytes;
         let mut last_refill = Instant::now();
@@ -435,7 +421,6 @@ impl Preallocator {
             let was_woken = self.page_signal.wait(timeout, || {
                 self.pages_requested.load(Ordering::Acquire) || self.stop.load(Ordering::Acquire)
             });
-            // Double the distance if pages were needed again quickly. Reset it if the wait has timed out.
             ahead = match refilled.duration_since(last_refill) {
                 gap if gap < HIGH_LOAD_INTERVAL && was_woken => {
                     ahead.saturating_mul(2).min(self.max_ahead_bytes)
@@ -447,13 +432,11 @@ impl Preallocator {
         }
     }
 
-    /// Prepares one step of pages. Returns false if there is nothing to do. Pages of the current file come first,
-    /// because appends need them sooner.
+    /// Returns false if there is nothing to do. Pages of the current file come first, because appends need them sooner.
     pub(crate) fn prepare_step(&self, ahead: i64) -> Result<bool, Refusal> {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
-    /// Whether pages are currently prepared with synced zeros.
     fn syncs_zeros(&self) -> bool {
         self.log.is_sync_flush() && self.log.average_flush_bytes() < LARGE_FLUSH
     }
@@ -555,7 +538,7 @@ impl Preallocator {
         }
     }
 
-    /// Prepares the next step of pages. Returns false if enough are ready.
+    /// Returns false if enough pages are ready.
     fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready_until.load(Ordering::Acquire);
         let position = self.log.max_offset().get();
@@ -622,7 +605,6 @@ impl Preallocator {
     }
 }
 
-/// Rounds up to a multiple of `STEP_ALIGNMENT`.
 fn align_up(at: i64) -> i64 {
     at.saturating_add(STEP_ALIGNMENT - 1) / STEP_ALIGNMENT * STEP_ALIGNMENT
 }

@@ -1,8 +1,7 @@
-//! Finds the intact records around a corrupt range of the commit log, where record boundaries are unknown.
+//! Finds the intact records around a damaged range of the commit log, where record boundaries are unknown.
 //!
 //! A *candidate* is an offset with a magic number and a header that states this very offset. A message body can contain
-//! bytes that look like a whole record, an *imitation*. A *chain* is a run of consecutive intact records. An *end mark*
-//! is the blank record that fills the rest of a log file.
+//! bytes that look like a whole record, an *imitation*. A *chain* is a run of consecutive intact records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
 
-/// Bytes that are searched at a time for the next record.
 const SEARCH_CHUNK_BYTES: usize = 1 << 16;
 
 /// The length of the prefix of `bytes` that consists of intact records and complete end marks. `bytes` start at log
@@ -52,7 +50,6 @@ pub fn first_intact_run(bytes: &[u8], from: i64, file_size: i64) -> Option<Range
         })
 }
 
-/// Searches the files of a log for the next record after corruption.
 pub(crate) struct RecordSearch {
     scanner: LogScanner,
     files: Arc<Vec<Arc<LogFile>>>,
@@ -66,7 +63,7 @@ impl RecordSearch {
         }
     }
 
-    /// The first offset in a range that looks like the start of a record. It may be an imitation.
+    /// The first candidate in a range. It may be an imitation.
     fn next_candidate(&mut self, range: Range<i64>) -> Result<Option<i64>, StoreError> {
         for file in self.files.iter() {
             for from in
@@ -99,7 +96,7 @@ impl RecordSearch {
         Ok(None)
     }
 
-    /// The offset of the first real record after the corruption at `corrupt_at`. The log is known to reach `known_end`,
+    /// The offset of the first real record after the damage at `corrupt_at`. The log is known to reach `known_end`,
     /// which is a record boundary. `queued_in` returns the records that the consume queues list in a range.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
@@ -171,8 +168,6 @@ pub fn next_intact_record(log: &CommitLog, from: i64) -> Result<i64, StoreError>
     Ok(found.map_or(end, |record| record.start))
 }
 
-/// The log offsets in these bytes that look like the start of a record: the first byte of a magic number is there, and
-/// the header states this offset.
 fn candidates(bytes: &[u8], from: i64) -> impl Iterator<Item = i64> {
     let states_own_offset = move |start: &usize| {
         let stated = bytes.get(start + PHYSICAL_OFFSET_AT..).unwrap_or_default();

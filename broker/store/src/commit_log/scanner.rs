@@ -1,9 +1,6 @@
-//! Reads and validates the records of the commit log one after the other, for recovery and for dispatch to the consume
-//! queues.
+//! Reads and validates the records of the commit log one after the other, for recovery and dispatch.
 //!
-//! *Hot* (recently appended) records are read from mapped memory, others from the file in large pieces. An *end mark*,
-//! also called a blank, pads the unused rest of a log file. The scanner only reports corruption; the module `recovery`
-//! decides what to do about it.
+//! The scanner only reports damage; the module `recovery` decides what to do about it.
 
 use std::sync::Arc;
 
@@ -67,13 +64,13 @@ pub struct LogScanner {
 
 #[derive(Debug)]
 enum Source {
-    /// The open log, up to its published end. Recent bytes come from memory.
+    /// The open log, up to its published end.
     Log(Arc<CommitLog>),
     /// The files of a log, which need not be open. Bytes that cannot be read count as zeros.
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
-/// Bytes in memory. `bytes` starts at log offset `at`.
+/// `bytes` starts at log offset `at`.
 #[derive(Debug, Default)]
 struct Window {
     at: i64,
@@ -129,7 +126,6 @@ impl LogScanner {
         }
     }
 
-    /// Reads the files of a log.
     pub(crate) fn over_files(files: Arc<Vec<Arc<LogFile>>>, at: i64, verify: VerifyBody) -> Self {
         Self {
             source: Source::Files(files),
@@ -151,7 +147,6 @@ impl LogScanner {
         self.at = at;
     }
 
-    /// Sets whether the following records were read before, so that they need no second check.
     pub(crate) fn set_already_checked(&mut self, already_checked: bool) {
         self.already_checked = already_checked;
     }
@@ -166,8 +161,7 @@ impl LogScanner {
         }
         let head = self.window.slice(self.at, limit);
         let left_in_file = self.window.file_end - self.at;
-        // If the header announces a record that is not fully loaded, load the rest. A size that does not fit into the
-        // file is corrupt, and is not loaded.
+        // A size that does not fit into the file is damaged, and is not loaded.
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
             && let Ok(size) = usize::try_from(size)
@@ -178,7 +172,7 @@ impl LogScanner {
         }
         let (at, file_end) = (self.at, self.window.file_end);
         let bytes = self.window.slice(at, limit.min(file_end));
-        // Hot bytes were recently appended by this process and are read from the mapping, so checksums are skipped.
+        // This process has just appended the hot bytes, so their checksums are not verified.
         let is_hot = matches!(self.window.bytes, WindowBytes::Hot(_));
         let parsed = (self.already_checked && is_hot).then(|| RecordRef::parse_slice(bytes));
         let step = match parsed {
@@ -194,7 +188,7 @@ impl LogScanner {
         Ok(step)
     }
 
-    /// Calls `visit` for each intact record up to `limit`. Skips corrupt records. Where no record starts, skips the
+    /// Calls `visit` for each intact record up to `limit`. Skips damaged records. Where no record starts, skips the
     /// rest of the file.
     ///
     /// # Errors
@@ -234,7 +228,6 @@ impl LogScanner {
     /// false if there are none.
     fn load(&mut self, limit: i64, min_len: usize) -> Result<bool, StoreError> {
         let at = self.at;
-        // The window suffices if it contains `at`, and has either `min_len` bytes or all that there are.
         let enough = |window: &Window| {
             let have = window.end().min(limit) - at;
             window.at <= at
@@ -359,7 +352,6 @@ pub(crate) fn corruption_reason(bytes: &[u8], at: i64) -> Option<String> {
     }
 }
 
-/// Accepts a whole record only if `at` is the offset that it states.
 fn check_offset(record: RecordRef<'_>, at: i64) -> Step<'_> {
     if record.physical_offset() != at {
         return Step::Nothing {

@@ -1,9 +1,9 @@
-//! Persists the list of corrupt commit-log ranges in two text files, which RocketMQ ignores. Each has one line per
+//! Persists the list of damaged commit-log ranges in two text files, which RocketMQ ignores. Each has one line per
 //! range, with tab-separated fields, and a checksum line (`sum`).
 //!
-//! - `damaged` lists the corrupt ranges that the consume queues omit. Fields: first offset, end offset, topic, queue
-//!   id, queue offset (each of the last three `-` if unknown), reason.
-//! - `unrepaired` lists the ranges that are *waiting* to be repaired with a copy from another replica. They may lie
+//! - `damaged` lists the ranges that the consume queues omit. Fields: first offset, end offset, topic, queue id, queue
+//!   offset (each of the last three `-` if unknown), reason.
+//! - `unrepaired` lists the ranges that are waiting to be repaired with a copy from another replica. They may lie
 //!   beyond the end of the log. Fields: first offset, end offset.
 //!
 //! A range that is in `damaged` but not in `unrepaired` is given up for good.
@@ -29,7 +29,6 @@ const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `
 const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. \
                           If you have edited it, remove the lines `waiting` and `sum` from `damaged` instead";
 
-/// The content of both files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DamageFiles {
     pub(super) damaged: Vec<DamagedRange>,
@@ -61,7 +60,7 @@ impl DamageFiles {
         }
     }
 
-    /// Updates the files, given that `old` is their current content.
+    /// `old` is the current content of the files.
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path, old: &Self) -> Result<(), StoreError> {
         let write = |name: &str, lines: String| {
             replace_file(disk, &root.join(name), with_checksum(&lines).as_bytes())
@@ -84,7 +83,6 @@ impl DamageFiles {
         Ok(())
     }
 
-    /// Whether a range of `damaged` waits for a copy.
     pub(super) fn is_waiting(&self, range: &DamagedRange) -> bool {
         self.unrepaired
             .iter()

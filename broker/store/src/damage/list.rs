@@ -1,6 +1,6 @@
-//! The list of all known corrupt ranges (*parts*) of the commit log, with the repair state of each. The broker decides
-//! what happens to a part: it copies the bytes from another member of its broker set (a master and its slaves), waits,
-//! or gives the part up. Readers consult the list, and report offsets at which they find no intact record.
+//! The list of all known damaged ranges (*parts*) of the commit log, with the repair state of each. The broker decides
+//! what happens to a part: it copies the bytes from another member of its broker set, waits, or gives the part up.
+//! Readers consult the list, and report offsets at which they find no intact record.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,11 +19,10 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 
-/// Maximum number of pending reports. Further ones are dropped; blocked readers report their offsets again when they
-/// retry.
+/// Further reports are dropped; blocked readers report their offsets again when they retry.
 const MAX_REPORTS: usize = 1024;
 
-/// The repair state of a corrupt part.
+/// The repair state of a damaged part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
     /// Found while the store was open, and waiting for an intact copy from another broker. The consume queues have the
@@ -51,7 +50,7 @@ impl DamageState {
     }
 }
 
-/// A corrupt range of the log, with its repair state.
+/// A damaged range of the log, with its repair state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedPart {
     pub(crate) range: DamagedRange,
@@ -85,7 +84,7 @@ impl DamagedPart {
     }
 }
 
-/// All corrupt parts, sorted by offset.
+/// All damaged parts, sorted by offset.
 #[derive(Debug)]
 pub struct DamageList {
     disk: Arc<dyn Disk>,
@@ -142,7 +141,6 @@ impl DamageList {
         })
     }
 
-    /// The part that contains the byte at `at`.
     pub(crate) fn part_at(&self, at: PhysicalOffset) -> Option<DamagedPart> {
         if !self.has_parts.load(Ordering::Acquire) {
             return None;
@@ -214,13 +212,12 @@ impl DamageList {
         selected.into_iter()
     }
 
-    /// Makes reads of a corrupt record fail until it is repaired or given up, so that consumers retry it. By default,
+    /// Makes reads of a damaged record fail until it is repaired or given up, so that consumers retry it. By default,
     /// readers skip such a record.
     pub fn let_readers_wait(&self) {
         self.readers_wait.store(true, Ordering::Relaxed);
     }
 
-    /// Whether readers wait for the repair of a corrupt record, because another member of the set may have a copy.
     pub(crate) fn readers_wait_for_repair(&self) -> bool {
         self.readers_wait.load(Ordering::Relaxed)
     }
@@ -257,13 +254,13 @@ impl DamageList {
     pub(crate) fn add(&self, mut range: DamagedRange, state: DamageState) {
         self.change(|parts| {
             let index = parts.partition_point(|part| part.range.to <= range.from);
-            // End the new part where the next listed one begins. It becomes empty if it starts inside that part.
+            // The new part becomes empty if it starts inside the next listed one.
             if let Some(next) = parts.get(index) {
                 range.to = range.to.min(next.range.from);
             }
             match parts[..index].last_mut() {
                 _ if range.to <= range.from => {}
-                // Merge adjacent parts: a slave receives a long corrupt range in pieces.
+                // Merge adjacent parts: a slave receives a long damaged range in pieces.
                 Some(before) if before.state == state && before.range.can_merge_with(&range) => {
                     before.range.to = range.to
                 }

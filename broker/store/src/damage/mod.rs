@@ -1,6 +1,4 @@
-//! Corruption ("damage") in the commit log: the types that describe a corrupt range, and the test for torn writes.
-//! `list` tracks all corrupt ranges of a store, `files` persists them across restarts, and `report` holds the result of
-//! recovery.
+//! Damage in the commit log: the types that describe a damaged range, and the test for torn writes.
 
 pub(crate) mod files;
 pub(crate) mod list;
@@ -14,8 +12,8 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 pub use list::DamageList;
 
-/// The size of a disk sector in bytes. Disks write or lose whole sectors, and a lost sector reads as zeros. So a torn
-/// write leaves either this many consecutive zeros inside a field, or zeros at the field's start or end.
+/// Disks write or lose whole sectors, and a lost sector reads as zeros. So a torn write leaves either this many
+/// consecutive zeros inside a field, or zeros at the field's start or end.
 pub(crate) const SECTOR_SIZE: usize = 512;
 
 /// Whether a record's encoded message properties look like a torn write: they are not UTF-8, start or end with a zero
@@ -38,11 +36,11 @@ pub fn is_torn(properties: &[u8]) -> bool {
 /// A damaged part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// The first corrupt byte, which is the start of a record.
+    /// The first damaged byte, which is the start of a record.
     pub from: PhysicalOffset,
     /// The first byte after the range, which is the start of the next intact record.
     pub to: PhysicalOffset,
-    /// The identity of the corrupt record, if its header is valid.
+    /// The identity of the damaged record, if its header is valid.
     pub record: Option<DamagedRecord>,
     /// What is wrong.
     pub reason: String,
@@ -67,7 +65,7 @@ impl DamagedRange {
     }
 }
 
-/// The identity of a corrupt record, from its header.
+/// The identity of a damaged record, from its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRecord {
     /// The record's topic.

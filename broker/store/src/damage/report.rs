@@ -1,4 +1,4 @@
-//! The result of recovery: where the commit log ends, which parts of it are corrupt, and what was truncated.
+//! The result of recovery: where the commit log ends, which parts of it are damaged, and what was truncated.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub struct RecoveryReport {
     pub durable: PhysicalOffset,
     /// The number of complete records that the scan found.
     pub records: u64,
-    /// The corrupt ranges before `end`, which stay in the log.
+    /// The damaged ranges before `end`, which stay in the log.
     pub damaged: Vec<DamagedRange>,
     /// What was truncated from the end of the log, if anything.
     pub cut: Option<Cut>,

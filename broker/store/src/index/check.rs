@@ -1,9 +1,5 @@
-//! Finds corruption in the key index of an open store, for the background integrity check (the scrub). In an index
-//! file, each hash slot points to a *chain* of entries, newest first. The checks find keys of the commit log that the
-//! index lacks, and chains that do not reach all entries.
-//!
-//! Entries are numbered from 1, and 0 ends a chain, so a header's `next_entry` is one more than the number of entries.
-//! "Physical" offsets are commit log offsets.
+//! Finds damage in the key index of an open store, for the scrub: keys of the log that the index lacks, and chains that
+//! do not reach all entries.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -17,7 +13,6 @@ use super::slots::SLOTS_PER_PAGE;
 use super::table::Index;
 use crate::error::StoreError;
 
-/// Entries that are read at once.
 const ENTRIES_PER_READ: u32 = 1024;
 
 /// Whether an error shows that the disk has lost a file or a part of it.
@@ -79,7 +74,7 @@ fn remove_found(
     if header.end_physical < log_range.start || header.begin_physical >= log_range.end {
         return Ok(());
     }
-    // Entries are in log order, and numbered from 1. Bisect until the start of the range is at most one read away.
+    // Entries are in log order. Bisect until the start of the range is at most one read away.
     let (mut low, mut high) = (1, header.next_entry);
     while high - low > ENTRIES_PER_READ {
         let middle = low.midpoint(high);
@@ -116,11 +111,9 @@ fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64)
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_since_begin(timestamp),
     };
-    // The file's last entry must also match the header's end time.
     is_right && (number + 1 < header.next_entry || header.end_timestamp == timestamp)
 }
 
-/// What is known about the chains of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChainStatus {
     IntactSoFar,
@@ -142,7 +135,6 @@ pub(crate) struct ChainCheck {
 }
 
 impl ChainCheck {
-    /// The log offset of the file's last record.
     pub(crate) fn end_physical(&self) -> i64 {
         self.header.end_physical
     }

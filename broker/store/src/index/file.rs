@@ -1,10 +1,4 @@
-//! One file of the index that finds messages by key (`IndexFile` of RocketMQ 4.9.8). It is an on-disk hash table: a
-//! header, slots, and entries. Each slot points to a chain of entries, newest first. `Geometry` gives the numbers of
-//! slots and entries.
-//!
-//! A key's hash selects its slot. An entry holds that hash, the record's `physical` (commit log) offset, its store
-//! time, and the number of the `previous` entry of the chain. Entries are numbered from 1, and 0 in a slot or link
-//! means "none". The file has the entries `1..header.next_entry`.
+//! One file of the key index (`IndexFile` of RocketMQ 4.9.8).
 //!
 //! A key reaches the disk in three steps:
 //!
@@ -28,10 +22,8 @@ use super::slots::{SLOTS_PER_PAGE, Slots};
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
-/// Number of entries read at a time when all are read.
 const ENTRIES_PER_READ: usize = 3200;
 
-/// One index file.
 #[derive(Debug)]
 pub(super) struct IndexFile {
     path: PathBuf,
@@ -54,7 +46,6 @@ struct State {
     flushed_count: u32,
 }
 
-/// Time range and maximum number of results of a query.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueryLimits {
     pub(super) begin: i64,
@@ -147,7 +138,6 @@ impl IndexFile {
         move |source| StoreError::io(&self.path, operation, source)
     }
 
-    /// Returns the cached handle of a file that is being written, or else opens the file.
     fn file_handle(&self, state: &State) -> Result<Arc<dyn DiskFile>, StoreError> {
         match &state.file {
             Some(file) => Ok(Arc::clone(file)),
@@ -155,9 +145,9 @@ impl IndexFile {
         }
     }
 
-    /// Adds keys in memory. `keys` are sorted by position: their record's log offset, and their index in that record.
-    /// `next` is the caller's progress: keys before it are skipped, and it advances past each added key. Returns false
-    /// if the file is full before the last key; the same arguments then add the rest to another file.
+    /// Adds keys in memory. `keys` are sorted by position. `next` is the caller's progress: keys before it are skipped,
+    /// and it advances past each added key. Returns false if the file is full before the last key; the same arguments
+    /// then add the rest to another file.
     pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
         let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
@@ -179,7 +169,6 @@ impl IndexFile {
         Ok(keys.len() <= room)
     }
 
-    /// Writes the entries added so far.
     pub(super) fn write_entries(&self) -> Result<(), StoreError> {
         self.write_buffered_entries(&mut self.state.lock())
     }
@@ -265,7 +254,6 @@ impl IndexFile {
                     .slots
                     .get_mut(self.geometry.slot_of(entry.key_hash), &*file)
                     .map_err(self.error("read"))?;
-                // Hashes and times are never negative, and each entry must link to the previous head of its slot.
                 if entry.key_hash < 0
                     || entry.seconds < 0
                     || u32::try_from(entry.previous) != Ok(*slot)
@@ -373,7 +361,6 @@ impl State {
         }
     }
 
-    /// Number of the first entry that is not in the file.
     fn first_unwritten_number(&self) -> u32 {
         self.header.next_entry - (self.unwritten_entries.len() / ENTRY_LEN) as u32
     }

@@ -1,15 +1,9 @@
-//! The format of a key index file (`IndexHeader` of RocketMQ 4.9.8), an on-disk hash table from message keys to commit
-//! log ("physical") offsets.
+//! The format of a key index file (`IndexHeader` of RocketMQ 4.9.8).
 //!
-//! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian. A slot holds the
-//! number of its newest entry, and each entry links to the previous one of that slot. The module `file` maintains these
-//! chains.
+//! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian.
 
-/// Bytes of the header.
 pub(super) const HEADER_LEN: usize = 40;
-/// Bytes of a slot.
 pub(super) const SLOT_LEN: u64 = 4;
-/// Bytes of an entry.
 pub(super) const ENTRY_LEN: usize = 20;
 
 /// Number of slots and entries of a file. The file does not contain these numbers, but they are needed to read it.
@@ -39,7 +33,7 @@ impl Geometry {
     }
 }
 
-/// The header of a file, with the store times and commit-log (`physical`) offsets of its first and last record.
+/// `begin` and `end` refer to the file's first and last record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) begin_timestamp: i64,
@@ -112,7 +106,6 @@ impl Header {
     }
 }
 
-/// Entry for one key of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key_hash: i32,

@@ -1,15 +1,10 @@
 //! The key index: on-disk hash tables that find messages in the commit log by key and time, in the format of RocketMQ
-//! 4.9.8 (`IndexFile`). Each file has an array of hash slots, and each slot points to a linked chain of entries.
+//! 4.9.8 (`IndexFile`).
 //!
-//! | module | purpose |
-//! |---|---|
-//! | [`table`] | `Index`, the set of all index files: adds records and answers queries |
-//! | `key` | extracts the keys under which a record is indexed |
-//! | `file` | reads and extends the hash chains of one file |
-//! | `slots` | caches the hash slots of the file that is being written |
-//! | `layout` | the byte layout of a file |
-//! | `check` | finds corruption in the files of an open store |
-//! | `walk` | reads all entries of a file, for tools |
+//! A file has a header, an array of *slots* and an array of *entries*; its *geometry* is the number of each. There is
+//! one entry for each key of a record, in log order. A key's hash selects its slot. The slot holds the number of its
+//! newest entry, and each entry that of the previous one, so they form a *chain*. Entries are numbered from 1, and 0
+//! means "none". A file has the entries `1..header.next_entry`.
 //!
 //! `crate::dispatch` feeds new records to the index, and `crate::read` reads the records that a query has found.
 

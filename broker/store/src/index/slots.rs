@@ -1,5 +1,4 @@
-//! A write-back cache for the hash slots of an index file (the on-disk hash table that finds messages by key). Each
-//! slot holds the number of the newest entry in its hash chain, or 0.
+//! A write-back cache for the slots of an index file.
 //!
 //! Slots are cached in pages of 4 KiB. A page is read when it is first changed and written when the file is flushed, so
 //! that adding a key usually needs no system call.
@@ -9,7 +8,6 @@ use std::io;
 use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
-/// Number of slots in a page.
 pub(super) const SLOTS_PER_PAGE: usize = 1024;
 /// Most pages of a small store are empty. They skip the conversion of each slot, which takes a second for each file in
 /// a build without optimisation.
@@ -21,10 +19,8 @@ struct Page {
     dirty: bool,
 }
 
-/// Slots with their unwritten changes.
 #[derive(Debug)]
 pub(super) struct Slots {
-    /// The file's number of slots, and their byte positions.
     geometry: Geometry,
     pages: Vec<Option<Page>>,
 }
@@ -38,7 +34,7 @@ impl Slots {
         }
     }
 
-    /// The value of a slot. Does not keep its page in memory.
+    /// Does not keep the slot's page in memory.
     pub(super) fn get(&self, slot: u32, file: &dyn DiskFile) -> io::Result<u32> {
         if let Some(Some(page)) = self.pages.get(slot as usize / SLOTS_PER_PAGE) {
             return Ok(page.slots[slot as usize % SLOTS_PER_PAGE]);
@@ -65,7 +61,6 @@ impl Slots {
         }
     }
 
-    /// The value of a slot, for changing it.
     pub(super) fn get_mut(&mut self, slot: u32, file: &dyn DiskFile) -> io::Result<&mut u32> {
         let (number, at) = (
             slot as usize / SLOTS_PER_PAGE,
@@ -87,7 +82,6 @@ impl Slots {
         Ok(&mut page.slots[at])
     }
 
-    /// Sets all slots to empty.
     pub(super) fn reset(&mut self) {
         for page in &mut self.pages {
             *page = Some(Page {
@@ -97,7 +91,7 @@ impl Slots {
         }
     }
 
-    /// Writes the changed pages. Adjacent pages are written together.
+    /// Adjacent pages are written together.
     pub(super) fn write_dirty_pages(&mut self, file: &dyn DiskFile) -> io::Result<()> {
         let mut bytes = Vec::new();
         let mut run_start = 0;
@@ -139,7 +133,6 @@ impl Slots {
         Ok(())
     }
 
-    /// Releases the memory of unchanged pages.
     pub(super) fn evict_clean_pages(&mut self) {
         for page in &mut self.pages {
             if page.as_ref().is_some_and(|p| !p.dirty) {

@@ -1,10 +1,6 @@
-//! The key index of a store: a sequence of hash files that map a topic and a message key to commit-log (`physical`)
-//! offsets. This file loads, extends, queries and deletes them.
+//! The key index of a store: the sequence of its files.
 //!
 //! Only one thread at a time may add records ([`Index::put`]), in log order. Any thread may query.
-//!
-//! Each file is a hash table: *slots* point to chains of *entries*, one entry per key. Its `Geometry` is the number of
-//! each. The module `file` implements the format.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,8 +39,8 @@ pub struct Index {
     disk: Arc<dyn Disk>,
     /// Oldest first.
     pub(super) files: RwLock<Vec<Arc<IndexFile>>>,
-    /// The position of the next key to index: a record's log offset, and the number of the key within that record.
-    /// After a crash, the last record may have only some of its keys in the index.
+    /// The position of the next key to index. After a crash, the last record may have only some of its keys in the
+    /// index.
     next: Mutex<KeyPosition>,
 }
 
@@ -116,8 +112,7 @@ impl Index {
         }
         let files = self.files.read().clone();
         for (at, file) in files.iter().enumerate() {
-            // The argument of `fits_geometry` says whether to check the slots on disk. After an unclean stop, those of
-            // the last file are stale, because they were rebuilt only in memory.
+            // After an unclean stop, the last file's slots on disk are stale, because they were rebuilt only in memory.
             let is_rebuilt = !was_clean_shutdown && at + 1 == files.len();
             if !file.fits_geometry(!is_rebuilt)? {
                 tracing::warn!(path = %file.path().display(), "the index file was made with another maxHashSlotNum: built again from the log");
@@ -139,7 +134,7 @@ impl Index {
 
     /// Drops the file that should have the keys of the record at `physical`, and all later ones.
     pub(crate) fn drop_damaged(&self, physical: i64) -> Result<(), StoreError> {
-        // Files are filled in order, so a file that is not full is either the last one or has a corrupt header. Drop
+        // Files are filled in order, so a file that is not full is either the last one or has a damaged header. Drop
         // from such a file on, whatever offsets it claims.
         self.drop_from(|header| {
             header.end_physical >= physical || header.next_entry < self.geometry.entries
@@ -147,7 +142,6 @@ impl Index {
         self.recover_next_position()
     }
 
-    /// Deletes the first file whose header satisfies `should_drop`, and all later ones.
     fn drop_from(&self, should_drop: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
         let keep = self
             .files
@@ -183,7 +177,7 @@ impl Index {
                 let in_file = file.count_trailing_entries_of(next.log_offset)?;
                 next.index_in_record += in_file;
                 // Stop if this file also has entries of an earlier record, since older files then have no keys of the
-                // last record. (A file has `next_entry - 1` entries, because entry 0 is unused.)
+                // last record.
                 if in_file + 1 < file.header().next_entry {
                     break;
                 }
@@ -221,7 +215,6 @@ impl Index {
             None => self.add_file()?,
         };
         let mut next = self.next.lock();
-        // `put` returns false when the file is full.
         while !file.put(keys, &mut next)? {
             file.flush()?;
             file = self.add_file()?;

@@ -1,27 +1,20 @@
 //! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it.
 //!
-//! The file is a hash table: a header, an array of slots, and an array of entries. Entries are appended in log order
-//! and numbered from 1, so that 0 means "none". A slot holds the number of the newest entry whose key hashes to it, and
-//! each entry that of the `previous` one. These links form the slot's *chain*. `physical` is a commit log offset.
-//!
-//! A file does not state the sizes of its two arrays (its *geometry*), so this module can also infer them.
+//! A file does not state its geometry, so this module can also infer it.
 
 use std::path::{Path, PathBuf};
 
 use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header, SLOT_LEN};
 use crate::error::StoreError;
 
-/// Number of entries read at a time.
 const ENTRIES_PER_READ: u32 = 1_000;
 /// Number of entries that are checked to test a guessed geometry.
 const GEOMETRY_SAMPLE_ENTRIES: u32 = 256;
 
-/// An index entry with its number in the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NumberedEntry {
     pub(crate) number: u32,
     pub(crate) key_hash: i32,
-    /// The commit log offset of the entry's record.
     pub(crate) physical: i64,
 }
 
@@ -40,7 +33,6 @@ pub(crate) struct IndexEntries {
     first_buffered_number: u32,
     /// The newest entry of each chain, among those read so far.
     chain_heads: Vec<u32>,
-    /// The first inconsistency found.
     problem: Option<String>,
 }
 
@@ -70,7 +62,6 @@ impl IndexEntries {
         &self.path
     }
 
-    /// The next entry; `None` at the end.
     pub(crate) fn next(&mut self, read: ReadFn<'_>) -> Result<Option<NumberedEntry>, StoreError> {
         if self.next_number >= self.header.next_entry {
             return Ok(None);
@@ -157,12 +148,10 @@ impl IndexEntries {
     }
 }
 
-/// RocketMQ's default numbers of slots and entries.
 const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
 /// Longer files are only compared with the default geometry.
 const MAX_INFERENCE_FILE_LEN: u64 = 256 << 20;
 
-/// Length of a file with these numbers of slots and entries.
 pub(crate) fn index_len((slots, entries): (u32, u32)) -> u64 {
     Geometry { slots, entries }.file_len()
 }

@@ -16,13 +16,11 @@ unsafe extern "C" {
     safe fn sync_file_range(fd: BorrowedFd<'_>, offset: i64, len: i64, flags: c_uint) -> c_int;
 }
 
-/// See [`super::DiskFile::start_writeback`].
 pub(super) fn start_writeback(file: &File) {
     // A length of 0 means the whole file. The next sync reports a failed write.
     sync_file_range(file.as_fd(), 0, 0, SYNC_FILE_RANGE_WRITE);
 }
 
-/// See [`super::DiskFile::trailing_hole`].
 pub(super) fn trailing_hole(file: &File) -> Option<u64> {
     // Copy-on-write and network file systems may have to sync a file to find its holes.
     if !system::writes_in_place(file).ok()? {

@@ -29,7 +29,7 @@ use crate::region::Region;
 /// µs, against 1 µs for a recently used one.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
-/// Writes zeros to a range, `piece_len` bytes at a time. `piece_len` is at most [`ZEROS_LEN`].
+/// `piece_len` is at most [`ZEROS_LEN`].
 ///
 /// # Errors
 /// Any I/O error.

@@ -17,7 +17,6 @@ const LOG_DIVISOR: usize = 8;
 /// Caps the file limit, because each open file takes kernel memory.
 const MAX_LIMIT: u64 = 1 << 18;
 
-/// How many files may be open.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum FileLimit {
     /// The present `RLIMIT_NOFILE`.
@@ -62,8 +61,7 @@ pub(crate) struct FileId {
     pub(crate) start: i64,
 }
 
-/// A cache of open files. When it is full, it closes a file that was not used recently, chosen by the CLOCK (second
-/// chance) algorithm.
+/// A cache of open files, which evicts by the CLOCK (second chance) algorithm.
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     limit: FileLimit,
@@ -72,7 +70,6 @@ pub(crate) struct OpenFiles {
     clock: Mutex<Clock>,
 }
 
-/// The state of the CLOCK eviction algorithm.
 #[derive(Debug, Default)]
 struct Clock {
     slots: Vec<Slot>,
@@ -98,7 +95,6 @@ impl OpenFiles {
         }
     }
 
-    /// How many files are kept open at most.
     pub(crate) fn capacity(&self) -> usize {
         (self.limit.get() / self.divisor).max(1)
     }
@@ -108,12 +104,10 @@ impl OpenFiles {
         self.clock.lock().evictions
     }
 
-    /// Allocates the id for a new sequence of files.
     pub(crate) fn new_sequence_id(&self) -> u64 {
         self.next_sequence_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The file if it is open.
     pub(crate) fn get(&self, id: FileId) -> Option<Arc<dyn DiskFile>> {
         let mut clock = self.clock.lock();
         let index = *clock.index_by_id.get(&id)?;
@@ -122,7 +116,6 @@ impl OpenFiles {
         Some(Arc::clone(&slot.file))
     }
 
-    /// Keeps `file` open. If there are too many files, closes another one.
     pub(crate) fn insert(&self, id: FileId, file: Arc<dyn DiskFile>) {
         let slot = Slot {
             id,
@@ -134,12 +127,10 @@ impl OpenFiles {
         let _closed = self.clock.lock().insert(slot, capacity);
     }
 
-    /// Closes a file that is no longer needed.
     pub(crate) fn remove(&self, id: FileId) {
         let _closed = self.clock.lock().remove(id);
     }
 
-    /// Number of files open now.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.clock.lock().slots.len()
@@ -161,7 +152,6 @@ impl Clock {
         closed
     }
 
-    /// Moves the hand to a file that was not used since the last round.
     fn next_victim(&mut self) -> usize {
         loop {
             self.hand = (self.hand + 1) % self.slots.len();

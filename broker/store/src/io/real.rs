@@ -1,5 +1,4 @@
-//! Implements the store's `Disk` and `DiskFile` traits on the machine's file systems, including the lock that keeps two
-//! brokers from opening the same store.
+//! The machine's file systems, and the lock that keeps two brokers from opening the same store.
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -127,7 +126,6 @@ impl Disk for RealDisk {
     }
 }
 
-/// Opens a file for reading only. Writing to it is an error.
 pub(crate) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
     Ok(Arc::new(RealFile(File::open(path)?)))
 }
@@ -156,7 +154,6 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 /// Lock files that are open in this process.
 static CLAIMED_LOCK_FILES: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
-/// Keeps a path in `CLAIMED_LOCK_FILES` until it is dropped.
 struct LockFileClaim(PathBuf);
 
 impl LockFileClaim {
@@ -278,7 +275,6 @@ impl DiskFile for RealFile {
         self.0.metadata()?.modified()
     }
 
-    /// Maps the whole file. Its first `published` bytes are already written, and visible to readers.
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let len = usize::try_from(self.len()?)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;

@@ -4,14 +4,8 @@
 //! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a file in the quarantine folder
 //! `cut/` that the health check reports.
 //!
-//! Recovery may end the log before data that was once written. There are two cases:
-//!
-//! - A *torn tail*: an incomplete end that the crash explains. Unflushed pages reach the disk in any order, so it can
-//!   include intact records.
-//! - A *lost end*: the log is known to have been longer, and the crash does not explain that.
-//!
-//! In both cases, intact records found after the new end are called *trailing*. `trailing.records_end` is where they
-//! end, or `None` if there are none.
+//! Intact records that recovery finds after the new end of the log are called *trailing*. `trailing.records_end` is
+//! where they end, or `None` if there are none.
 
 use std::io;
 use std::ops::Range;
@@ -29,15 +23,14 @@ use crate::io::Disk;
 use crate::recovery::scan::{Scan, ScanResult};
 use crate::recovery::tail::TornWrites;
 
-/// Whether the store takes part in replication: it has an epoch, a range of the log that one master wrote.
 pub(super) fn has_replicas(epochs: &Epochs) -> bool {
     epochs
         .content()
         .is_some_and(|content| !content.epochs.is_empty())
 }
 
-/// Handles the loss of the oldest log files. A standalone broker raises the alarm. A replicated one recreates the files
-/// with zeros, which are then repaired like any other corruption.
+/// A standalone broker raises the alarm. A replicated one recreates the files with zeros, which are then repaired like
+/// any other damage.
 pub(super) fn record_lost_start(
     disk: &dyn Disk,
     config: &StoreConfig,
@@ -75,7 +68,7 @@ pub(super) fn record_lost_start(
     Ok(())
 }
 
-/// Lists the corrupt ranges, copies the records after the log's end to `cut/`, and raises the alarm if acknowledged
+/// Lists the damaged ranges, copies the records after the log's end to `cut/`, and raises the alarm if acknowledged
 /// records may be lost.
 pub(super) fn record_findings(
     disk: &dyn Disk,
@@ -93,7 +86,6 @@ pub(super) fn record_findings(
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
     }
-    // Record in the replication state that this log may lack acknowledged messages.
     if (truncates_intact_records || unrecoverable.is_some())
         && epochs.content().is_some_and(|content| content.intact)
     {

@@ -1,10 +1,9 @@
 //! Truncates a slave's commit log where it diverges from the master's, and empties a store that has to copy its master
 //! from the beginning.
 //!
-//! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point
-//! are *quarantined* (copied to a file in `cut/`). The point is saved as `cut` in the file `epochs`, which also lists
-//! the log ranges written by successive masters. Recovery truncates the log there when the store is next opened
-//! ([`super::open`]).
+//! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point are
+//! *quarantined* (copied to a file in `cut/`). The point is saved as `cut` in the file `epochs`. Recovery truncates the
+//! log there when the store is next opened ([`super::open`]).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,9 +20,7 @@ use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 use crate::offset::PhysicalOffset;
 
-/// The quarantine folder, in the store's root folder.
 const QUARANTINE_FOLDER: &str = "cut";
-/// Bytes copied at once.
 const COPY_LEN: usize = 1 << 20;
 /// Folders and files in the root folder that recovery rebuilds from the log.
 const DERIVED_FOLDERS: [&str; 3] = ["consumequeue", "consumequeue_ext", "index"];
@@ -75,7 +72,7 @@ impl LogStore {
         kind: QuarantineKind,
     ) -> Result<Option<PathBuf>, StoreError> {
         let (start, end) = (self.log().min_offset(), self.log().max_offset());
-        // Nothing follows `point`, or the log has no files (its start is -1).
+        // A log without files starts at -1.
         if point >= end || start.get() < 0 {
             return Ok(None);
         }
@@ -86,7 +83,6 @@ impl LogStore {
         let files = Arc::new(self.log().files_in(range.start, range.end));
         let copy = quarantine(&*self.disk, &self.root, &files, range, kind)?;
         self.update_epochs(|epoch_file| {
-            // Forget the epochs that begin in the discarded part.
             epoch_file.end_at(point);
             epoch_file.cut = Some(point);
         })?;
@@ -115,7 +111,6 @@ impl LogStore {
         let _ = self.stop_appends();
         self.update_epochs(|epoch_file| {
             epoch_file.epochs.clear();
-            // The store no longer has all acknowledged messages.
             epoch_file.intact = false;
             epoch_file.cut = Some(PhysicalOffset(0));
         })
@@ -193,7 +188,6 @@ fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> st
     file.sync_data()
 }
 
-/// Deletes the log and everything that is rebuilt from it.
 pub(super) fn wipe_store(
     disk: &dyn Disk,
     root: &Path,

@@ -1,5 +1,4 @@
-//! Reads a queue across two tiers: the local commit log, and the *archive* (object storage or a folder) that holds its
-//! older messages. The log is asked first, and the archive for what the log lacks.
+//! Reads a queue across two tiers. The local commit log is asked first, and the archive for what the log lacks.
 //!
 //! A failure of the archive is always returned as an error. Reporting "no message" instead would move a consumer past
 //! messages that still exist.
@@ -122,7 +121,6 @@ impl<'a> TieredQueue<'a> {
         offset < self.local().start && self.archive_containing(offset).is_some()
     }
 
-    /// The archive, if it covers an offset.
     pub(super) fn archive_containing(self, offset: i64) -> Option<&'a dyn Archive> {
         let archive = self.reader.archive.get()?;
         self.archived()?.contains(&offset).then_some(&**archive)
@@ -162,7 +160,6 @@ impl<'a> TieredQueue<'a> {
             .entries(&queue, offset..offset.saturating_add(1))?
             .pop()
         {
-            // A filler is a placeholder entry for a message that the store does not have.
             Some(entry) if !entry.is_filler() => self.reader.time_at(entry.physical_offset),
             _ => Ok(None),
         }
@@ -219,7 +216,6 @@ impl<'a> TieredQueue<'a> {
             .max(start))
     }
 
-    /// The offset of the message whose store time is nearest to `time_ms`, in either tier.
     pub(super) fn nearest_offset(self, time_ms: i64) -> Result<i64, StoreError> {
         // Search the log first: what retention deletes during that search is then found in the archive.
         let local_nearest = self.nearest_local(time_ms)?;
@@ -247,8 +243,7 @@ impl<'a> TieredQueue<'a> {
         Ok(candidate - i64::from(is_predecessor_nearer))
     }
 
-    /// Serves a [`Reader::get`] from the archive, for an offset that the local log lacks. Appends the matching records
-    /// to `out`.
+    /// Serves a [`Reader::get`] from the archive, for an offset that the local log lacks.
     pub(super) fn get(
         self,
         request: &GetRequest<'_>,

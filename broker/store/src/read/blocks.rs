@@ -25,7 +25,6 @@ pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
 /// the log than that. Halving the cache doubles their reads.
 const CACHED_BLOCKS: usize = 256;
 
-/// Bytes of the log in memory, starting at log offset `at`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
     pub(super) at: i64,
@@ -33,12 +32,10 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Returns `len` bytes at `at`, if the span contains all of them.
     pub(super) fn get(&self, at: i64, len: usize) -> Option<Bytes> {
         self.range(at, len).map(|range| self.bytes.slice(range))
     }
 
-    /// Whether the span contains all `len` bytes at `at`.
     pub(super) fn contains(&self, at: i64, len: usize) -> bool {
         self.range(at, len).is_some()
     }
@@ -50,11 +47,10 @@ impl Span {
     }
 }
 
-/// The block cache. It must be invalidated only when a corrupt range is repaired; nothing else changes written log
-/// bytes while the store is open.
+/// The cache must be invalidated only when a damaged range is repaired; nothing else changes written log bytes while
+/// the store is open.
 #[derive(Debug)]
 pub(super) struct BlockCache {
-    /// Indexed by block number modulo `CACHED_BLOCKS`.
     slots: Box<[Mutex<Span>]>,
     has_recent_insert: AtomicBool,
 }
@@ -74,7 +70,6 @@ impl BlockCache {
         self.slots.get(number % CACHED_BLOCKS)
     }
 
-    /// The block with the `len` bytes at `at`.
     pub(super) fn find(&self, at: i64, len: usize) -> Option<Span> {
         let block = self.slot(at)?.lock();
         block.contains(at, len).then(|| block.clone())

@@ -1,5 +1,4 @@
-//! A cursor over the entries of a consume queue, starting at a queue offset or a commit-log offset. It skips *filler*
-//! entries, which occupy a queue offset without a message.
+//! A cursor over the entries of a consume queue, starting at a queue offset or a commit-log offset. It skips fillers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

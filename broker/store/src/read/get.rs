@@ -1,11 +1,6 @@
-//! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8),
-//! applying limits and filters, or returns the status that says why there are none. Offsets that the local log no
-//! longer has are read from the archive (tiered storage). A corrupt queue entry is corrected on the way.
+//! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! A consume queue is a list of fixed-size *entries*, each with the location of a *record* in the commit log.
-//! `Reader::get_from` checks the offset and reads a batch of entries. `Scan::run` then passes each to `process_entry`,
-//! which filters it and reads its record. Only an entry that does not lead to its record takes the slow path,
-//! `process_suspect_entry`.
+//! Only an entry that does not lead to its record takes the slow path, `process_suspect_entry`.
 
 use std::cell::RefCell;
 
@@ -21,9 +16,8 @@ use crate::offset::QueueOffset;
 
 /// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A span is a contiguous part of the commit log that is read at once. A pull that already has `TYPICAL_PULL_COUNT`
-/// messages stops after this many spans. Consumers of queues that are interleaved in the log then advance at a similar
-/// pace, and find each other's blocks in the cache.
+/// A pull that already has `TYPICAL_PULL_COUNT` messages stops after this many spans. Consumers of queues that are
+/// interleaved in the log then advance at a similar pace, and find each other's blocks in the cache.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -87,8 +81,8 @@ pub struct GetResult {
 
 /// Decides which messages are returned. The store only knows a hash of the tags, so clients compare the text.
 pub trait MessageFilter {
-    /// Checks a queue entry by the hash of its tags, and by its extension unit (a side record with that hash and a
-    /// bloom filter) if it has one. `tags_code` is `None` if the unit cannot be read; the message must pass then.
+    /// Checks a queue entry by the hash of its tags, and by its extension unit if it has one. `tags_code` is `None` if
+    /// the unit cannot be read; the message must pass then.
     fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool;
 
     /// Checks a record whose entry has passed.
@@ -125,7 +119,7 @@ impl Reader {
     /// # Errors
     /// [`ReadError::WouldBlock`] if something must be read from disk and `blocking` does not allow it. Then `out` is
     /// unchanged, but the filter may have been called. Other errors mean that the disk or the archive has failed, or
-    /// that the first record is corrupt and awaits repair.
+    /// that the first record is damaged and awaits repair.
     pub fn get(
         &self,
         request: &GetRequest<'_>,
@@ -148,8 +142,6 @@ impl Reader {
         result.inspect_err(|_| out.truncate(before))
     }
 
-    /// Checks the offset against the queue's bounds, reads entries into `scratch`, and collects their records. Offsets
-    /// that only the archive has are passed on to `TieredQueue::get`.
     fn get_from(
         &self,
         queue: Option<&ConsumeQueue>,
@@ -199,7 +191,7 @@ impl Reader {
             if tiers.archive_containing(offset).is_some() {
                 return tiers.get(request, filter, blocking, out);
             }
-            // The queue's file is missing. Pass one zeroed entry to the scan, which treats it as corrupt and rebuilds
+            // The queue's file is missing. Pass one zeroed entry to the scan, which treats it as damaged and rebuilds
             // it.
             scratch.resize(ENTRY_LEN, 0);
         }
@@ -279,9 +271,7 @@ impl Reader {
 struct Scan<'a> {
     reader: &'a Reader,
     tiers: TieredQueue<'a>,
-    /// The queue offset of the first entry.
     first_offset: i64,
-    /// Whether the scan has stopped at a message that only the archive may have.
     needs_archive: bool,
     limits: Limits,
     queue: &'a ConsumeQueue,
@@ -296,26 +286,23 @@ struct Scan<'a> {
     span: Span,
     /// How often `span` has moved to another part of the log.
     span_count: usize,
-    /// Whether the scan has met an entry whose record was just deleted.
     found_deleted_record: bool,
-    /// Log offset in the last entry read.
     last_entry_log_offset: Option<i64>,
     count: usize,
     bytes: usize,
 }
 
-/// The result of processing one queue entry.
 enum Outcome {
     /// The message was added to the result, or was filtered out.
     Done,
     /// The call ends before this entry.
     Stop,
-    /// The entry does not lead to its record, or may be corrupt.
+    /// The entry does not lead to its record, or may be damaged.
     NoRecord,
 }
 
 impl Scan<'_> {
-    /// Reads entries until a limit is reached. Returns how many were processed.
+    /// Returns how many entries were processed before a limit was reached.
     fn run(
         &mut self,
         bytes: &[u8],
@@ -339,7 +326,7 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Adds the message of an entry to `out`. `rest` holds the encoded entries that follow.
+    /// `rest` holds the encoded entries that follow.
     #[inline(always)]
     fn process_entry(
         &mut self,
@@ -349,7 +336,7 @@ impl Scan<'_> {
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<Outcome, ReadError> {
-        // The entry is unwritten, is filler (a placeholder without a message), or points beyond the log.
+        // The entry is unwritten, is filler, or points beyond the log.
         if entry.physical_end().is_none_or(|end| end > self.log_max) {
             return Ok(Outcome::NoRecord);
         }
@@ -391,9 +378,9 @@ impl Scan<'_> {
 
     /// Handles an entry that has not led to its record. The possible causes are tried in this order:
     ///
-    /// 1. The entry itself is corrupt. `checked_entry` corrects it, which waits for the disk, and it is processed
+    /// 1. The entry itself is damaged. `checked_entry` corrects it, which waits for the disk, and it is processed
     ///    again. This is skipped if the record is known to be absent: the entry is filler, has expired, or points into
-    ///    a known corrupt range.
+    ///    a known damaged range.
     /// 2. The message is now only in the archive. The scan stops, and a pull that starts at this offset reads it from
     ///    there.
     /// 3. There is no message, so the entry is skipped.
@@ -428,8 +415,8 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Sets and returns `needs_archive`: whether the archive has the message of an entry whose record the log lacks.
-    /// Such entries exist because retention deletes a log file before it raises the minimum offsets of the queues.
+    /// Whether the archive has the message of an entry whose record the log lacks. Such entries exist because retention
+    /// deletes a log file before it raises the minimum offsets of the queues.
     fn update_needs_archive(&mut self, index: usize) -> bool {
         self.needs_archive = self
             .tiers
@@ -438,7 +425,6 @@ impl Scan<'_> {
         self.needs_archive
     }
 
-    /// Reads the record of an entry. `rest` holds the entries that follow, for read-ahead.
     fn read_record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let extent = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
         let mut room = self
@@ -468,13 +454,12 @@ impl Scan<'_> {
         }
     }
 
-    /// How many more bytes an answer with this message may have.
     fn remaining_bytes(&self, entry: &QueueEntry) -> usize {
         let (bytes, _) = self.limits_for(entry);
         bytes.min(self.max_bytes).saturating_sub(self.bytes)
     }
 
-    /// Whether the message would exceed a limit. The first message never does.
+    /// The first message never exceeds a limit.
     fn would_exceed_limit(&self, entry: &QueueEntry) -> bool {
         let (_, count) = self.limits_for(entry);
         let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.span_count > MAX_SPANS;
@@ -489,8 +474,6 @@ impl Scan<'_> {
         entry: &QueueEntry,
         filter: &mut dyn MessageFilter,
     ) -> Result<bool, ReadError> {
-        // The tags field holds either the hash itself, or the address of an extension unit with the hash and a bloom
-        // filter.
         if !crate::consume_queue::ext::is_address(entry.tags_code) {
             return Ok(filter.matches_entry(Some(entry.tags_code), None));
         }

@@ -1,17 +1,5 @@
 //! Reads messages by queue offset, by offset in the log, by key, and by time (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! | module | what |
-//! |---|---|
-//! | [`get`] | messages of a queue from an offset on, with limits and filters |
-//! | `archived` | reads a queue's older messages from the archive (tiered storage) |
-//! | `record` | a record of the log, from memory or from disk |
-//! | `rebuild` | checks queue entries against their records, and rebuilds wrong ones from the log |
-//! | `sparse` | reads scattered records without the log bytes between them |
-//! | `cursor` | iterates over the entries of a queue |
-//! | `query` | messages by key |
-//! | `blocks` | a cache of recently read blocks of the log |
-//! | `pool` | buffers for bytes read from disk |
-//!
 //! Nothing here waits for the disk unless the caller allows it. [`ReadError::WouldBlock`] asks the caller to repeat the
 //! call where waiting is allowed. Not here: long polls, permissions and statistics, which belong to the broker.
 
@@ -45,7 +33,6 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
 
-/// A consumer is far behind if more messages than this follow its offset.
 const FAR_BEHIND_MESSAGES: i64 = 1024;
 
 /// Reads from a store. Shared by all readers.
@@ -54,7 +41,6 @@ pub struct Reader {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
-    /// The known corrupt ranges of the log.
     damage: Arc<DamageList>,
     pub(crate) delay_levels: Arc<DelayLevels>,
     pool: Arc<BufferPool>,
@@ -116,7 +102,6 @@ impl Reader {
         }
     }
 
-    /// Applies changed settings to later calls.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.limits.write() = Limits::of(config);
     }
@@ -128,7 +113,7 @@ impl Reader {
         }
     }
 
-    /// Drops the cached log blocks, after a corrupt range has been overwritten with a replica's copy.
+    /// Needed after a damaged range has been overwritten with a replica's copy.
     pub(crate) fn invalidate_block_cache(&self) {
         self.blocks.clear();
     }
@@ -249,7 +234,6 @@ impl Reader {
         Ok(records)
     }
 
-    /// As [`Reader::records`], but returns `None` for a corrupt record instead of failing until it is repaired.
     pub(crate) fn intact_records(
         &self,
         extents: &[(PhysicalOffset, usize)],

@@ -9,10 +9,8 @@ use parking_lot::Mutex;
 /// Length of a pooled buffer. A longer read gets a buffer of its own, which is not reused.
 pub(super) const BUFFER_LEN: usize = 68 * 1024;
 
-/// Maximum number of buffers kept.
 const MAX_FREE_BUFFERS: usize = 64;
 
-/// Memory for bytes of a file.
 enum Buffer {
     /// An anonymous mapping. Unlike allocator memory, it returns to the system as soon as it is freed. It is also
     /// page-aligned: some AMD processors copy four times slower from a page boundary to an address up to 16 bytes past
@@ -44,13 +42,12 @@ impl Buffer {
     }
 }
 
-/// Buffers that are not in use.
 #[derive(Debug, Default)]
 pub(super) struct BufferPool {
     free: Mutex<Vec<MmapMut>>,
 }
 
-/// A buffer in use. It returns to its pool when it is dropped.
+/// Returns to its pool when it is dropped.
 struct PooledBuffer {
     buffer: Buffer,
     filled_len: usize,
@@ -76,8 +73,7 @@ impl Drop for PooledBuffer {
 }
 
 impl BufferPool {
-    /// Calls `fill` with a buffer of `len` bytes. `fill` returns the number of bytes that it wrote, and those bytes are
-    /// the result.
+    /// `fill` returns the number of bytes that it wrote, and those bytes are the result.
     pub(super) fn fill_buffer<E>(
         self: &Arc<Self>,
         len: usize,
@@ -104,7 +100,6 @@ impl BufferPool {
         }
     }
 
-    /// Frees all buffers that are not in use.
     pub(super) fn clear(&self) {
         self.free.lock().clear();
     }

@@ -45,7 +45,6 @@ impl Reader {
         )
     }
 
-    /// The log offsets of the newest `max` records of a topic that may have a key, newest first. Reads only the index.
     pub(crate) fn offsets_with_key(
         &self,
         topic: &str,
@@ -85,8 +84,8 @@ impl Reader {
                 .record_at(*log_offset, Blocking::Allowed)
                 .map_err(ReadError::into_store_error)?
             else {
-                // No valid record is at this offset. Report it, so that the log is checked for corruption there. Do
-                // not wait for a repair, since the index entry may be what is wrong.
+                // No valid record is at this offset. Report it, so that the log is checked for damage there. Do not
+                // wait for a repair, since the index entry may be what is wrong.
                 let _ = self.report_missing_record(*log_offset);
                 continue;
             };

@@ -1,11 +1,7 @@
-//! Validates consume-queue entries against the commit log, and rebuilds corrupt ones as soon as a reader meets them.
+//! Validates consume-queue entries against the commit log, and rebuilds damaged ones as soon as a reader meets them.
 //!
 //! An entry is valid only if it leads to a record with its topic, queue and offset. Otherwise the log is scanned
 //! between the nearest valid entries (the *anchors*), and the entries in between are rewritten.
-//!
-//! A *filler* is an entry without a message. An entry's *tags code* is the hash of the message's tag, the due time of a
-//! delayed message, or the address of an *extension unit* (optional filter data that holds the real code).
-//! `self.damage` lists the known corrupt ranges of the log.
 
 use std::io;
 use std::ops::Range;
@@ -37,14 +33,11 @@ pub(crate) const LIGHT_QUEUE_PREFIX: &str = "%LMQ%";
 
 /// How long a reader waits while another one rebuilds entries of its queue.
 const REBUILD_TIMEOUT: Duration = Duration::from_millis(500);
-/// Entries that are read at once in the search for an anchor.
 const ENTRIES_PER_READ: usize = 256;
-/// The log is scanned in steps of this many bytes. After each step, the scan ends if it has passed the requested queue
-/// offsets.
+/// After each step, the scan of the log ends if it has passed the requested queue offsets.
 const SCAN_STEP_BYTES: i64 = 16 << 20;
 
-/// Whether a record has this queue's topic and id, and this offset. This runs for every served message, so it parses
-/// only these fields.
+/// This runs for every served message, so it parses only these fields.
 #[inline]
 pub(super) fn is_record_of(queue: &ConsumeQueue, offset: i64, record: &[u8]) -> bool {
     let stated_offset = record.get(QUEUE_OFFSET_AT..).and_then(<[u8]>::first_chunk);
@@ -68,7 +61,6 @@ fn topic_of(record: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The entry of a record, without an extension unit.
 fn entry_of(record: &DispatchRecord<'_>) -> QueueEntry {
     QueueEntry {
         physical_offset: record.physical_offset.get(),
@@ -77,7 +69,6 @@ fn entry_of(record: &DispatchRecord<'_>) -> QueueEntry {
     }
 }
 
-/// Whether an entry of `queue` has the log offset, the size and the tags code of a record.
 pub(crate) fn entry_matches_record(
     queue: &ConsumeQueue,
     entry: &QueueEntry,
@@ -102,9 +93,7 @@ pub(crate) fn entry_matches_record(
 
 /// An entry that agrees with its record.
 struct Anchor {
-    /// The entry's queue offset.
     offset: i64,
-    /// The record's log offset.
     physical: i64,
 }
 
@@ -208,7 +197,6 @@ impl Reader {
         })
     }
 
-    /// Whether an entry is expected to have no record: it is filler, lies in a known corrupt range, or has expired.
     pub(super) fn is_known_absent(
         &self,
         queue: &ConsumeQueue,
@@ -225,7 +213,7 @@ impl Reader {
             || (entry.is_written() && queue.has_expired(offset, entry, self.log.min_offset().get()))
     }
 
-    /// Whether an entry agrees with its record. If the record is corrupt, its header must at least state the entry's
+    /// Whether an entry agrees with its record. If the record is damaged, its header must at least state the entry's
     /// size.
     fn is_entry_valid(
         &self,
@@ -242,9 +230,8 @@ impl Reader {
     }
 
     /// The intact record that an entry points to. A read error gives `None`; the scan of the log then lists the range
-    /// as corrupt.
+    /// as damaged.
     fn intact_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
-        // Filler and unwritten entries point to no record.
         entry.physical_end()?;
         self.record_at(entry.physical_offset, Blocking::Allowed)
             .ok()?
@@ -270,7 +257,7 @@ impl Reader {
         }))
     }
 
-    /// Makes the entry at an offset agree with the log, and also its corrupt neighbours in the same file. Returns the
+    /// Makes the entry at an offset agree with the log, and also its damaged neighbours in the same file. Returns the
     /// entry.
     pub(crate) fn rebuild(
         &self,
@@ -288,7 +275,6 @@ impl Reader {
                 io::Error::other("damaged entries are being rebuilt from the log. Try again");
             return Err(StoreError::io(queue.topic(), "read the queue", reason));
         };
-        // If the entry still leads to its record, correct it from that record, without a scan.
         if let Some(entry) = queue.entry(offset)?
             && let Some(record) = self.intact_record_of(&entry)
             && let Some(corrected) = self.corrected_entry_for(queue, offset, &entry, &record)?
@@ -296,7 +282,6 @@ impl Reader {
             self.write_corrections(queue, generation, offset, &[entry], &[corrected])?;
             return Ok(corrected);
         }
-        // Otherwise scan the log between the anchors on both sides.
         let file_start = offset - offset % queue.entries_per_file();
         let file_end = retained.end.min(file_start + queue.entries_per_file());
         let before = self.last_anchor(queue, retained.start..offset)?;
@@ -323,8 +308,8 @@ impl Reader {
             *entry = resolved.unwrap_or(*entry);
             if entry_offset == offset {
                 result = match (resolved, pending_repair) {
-                    // The requested entry's record may lie in a corrupt range that awaits repair. Report the read
-                    // there, which returns an error if the reader has to wait for the repair.
+                    // The requested entry's record may lie in a damaged range that awaits repair. The report fails if
+                    // the reader has to wait for that.
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };
@@ -334,7 +319,6 @@ impl Reader {
         result
     }
 
-    /// The start of a corrupt part in this range of the log that waits for a copy from another broker.
     fn pending_repair_in(&self, log_range: &Range<i64>) -> Option<i64> {
         let parts = self.damage.undecided().into_iter();
         let mut ranges = parts
@@ -437,7 +421,6 @@ impl Reader {
         Ok(found)
     }
 
-    /// Replaces the `stored` entries from `first` on.
     fn write_corrections(
         &self,
         queue: &ConsumeQueue,

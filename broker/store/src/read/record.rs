@@ -1,14 +1,8 @@
-//! Reads a record of the commit log: from the memory mapping if it is recent (*hot*), otherwise from the file. Checks
-//! that a record with the expected offset starts there, because entries of consume queues and of the key index may be
-//! wrong.
+//! Reads a record of the commit log. Checks that a record with the expected offset starts there, because entries of
+//! consume queues and of the key index may be wrong.
 //!
 //! `record_of_entry` serves readers of a queue, who know the record's length and the records that follow, so it can
-//! read ahead. `record_at` needs only a log offset, and takes the length from the record. A `Span` is a range of log
-//! bytes with its start offset. A *block* is an aligned range of the log that is cached for later reads.
-//!
-//! `Reader::damage` lists the known corrupt ranges. Its `contains` is true for those that readers skip. Its `report`
-//! notes an offset for a later check. In a replicated store `report` also returns an error, so that the reader waits
-//! for a copy from another replica instead of skipping the message.
+//! read ahead. `record_at` needs only a log offset, and takes the length from the record.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -66,7 +60,7 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
         .then_some(len)
 }
 
-/// Checks a record. Recovery only checks the end of the log, but disks can lose data anywhere.
+/// Recovery only checks the end of the log, but disks can lose data anywhere.
 fn is_intact(bytes: &[u8], at: i64) -> bool {
     match corruption_reason(bytes, at) {
         None => true,
@@ -146,7 +140,7 @@ impl Reader {
     }
 
     /// Returns the record with the offset and length that a queue entry states; `None` if there is none or it is
-    /// corrupt. `span` keeps the last bytes read between calls. `following` lists the records that the caller will read
+    /// damaged. `span` keeps the last bytes read between calls. `following` lists the records that the caller will read
     /// next, for read-ahead.
     pub(super) fn record_of_entry(
         &self,
@@ -157,8 +151,8 @@ impl Reader {
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
-            // Not known to be corrupt. Verify the checksum where it is cheap compared with the other work: if the
-            // record comes from a file, or if the store is replicated, which is what `readers_wait_for_repair` shows.
+            // Verify the checksum where it is cheap compared with the other work: if the record comes from a file, or
+            // if the store is replicated, which is what `readers_wait_for_repair` shows.
             None => !hot || self.damage.readers_wait_for_repair(),
             // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
             // intact bytes.
@@ -186,15 +180,14 @@ impl Reader {
         if !hot {
             return Ok(None);
         }
-        // The mapped bytes are corrupt, but the file may have been repaired: on some file systems the mapping is a
+        // The mapped bytes are damaged, but the file may have been repaired: on some file systems the mapping is a
         // private copy, which does not show the repair.
         let bytes = self.read_file(at, len, blocking)?;
         Ok(corruption_reason(&bytes, at).is_none().then_some(bytes))
     }
 
-    /// Reports `at` as possibly corrupt after [`Reader::record_of_entry`] has found no record there. `Ok` means that
-    /// the caller may skip the record. An error means that it must wait, because another replica may still supply a
-    /// copy.
+    /// Called after [`Reader::record_of_entry`] has found no record there. `Ok` means that the caller may skip the
+    /// record. An error means that it must wait, because another replica may still supply a copy.
     pub(super) fn report_missing_record(&self, at: i64) -> Result<(), StoreError> {
         let offset = PhysicalOffset(at);
         let is_in_log = self.log.file_at(at).is_some() && offset < self.log.max_offset();
@@ -204,7 +197,6 @@ impl Reader {
         self.damage.report(at)
     }
 
-    /// Returns the record at `at`; `None` if there is none or it is damaged.
     pub(super) fn record_at(
         &self,
         at: i64,

@@ -1,6 +1,6 @@
-//! Reads one topic's scattered records from the commit log, for upload to the archive (tiered storage). Ordinary reads
-//! load whole blocks of the log into a cache. Here that would mostly load bytes that nobody needs and evict the blocks
-//! that consumers use, so only the records and small gaps between them are read.
+//! Reads one topic's scattered records from the commit log, for upload to the archive. Ordinary reads load whole blocks
+//! of the log into a cache. Here that would mostly load bytes that nobody needs and evict the blocks that consumers
+//! use, so only the records and small gaps between them are read.
 
 use bytes::Bytes;
 
@@ -24,14 +24,13 @@ impl Reader {
         &self,
         extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
-        // The bytes of the log that were read last.
         let mut span = Span::default();
         let mut records = Vec::with_capacity(extents.len());
         for (index, &(log_offset, len)) in extents.iter().enumerate() {
             let log_offset = log_offset.get();
             if log_offset >= 0 && len <= BUFFER_LEN && !span.contains(log_offset, len) {
-                // The record is not buffered yet, so read it together with its close successors. An error is ignored,
-                // because it may concern only a successor: the span is then empty, and the record is read alone below.
+                // An error is ignored, because it may concern only a later record: the span is then empty, and this
+                // record is read alone below.
                 let batch = self.span_at(
                     log_offset,
                     batch_read_len(log_offset, &extents[index..]),
@@ -39,7 +38,6 @@ impl Reader {
                 );
                 span = batch.unwrap_or_default();
             }
-            // Takes the record from the span if it is there, or else reads it. The empty iterator means no read-ahead.
             let record = self.record_of_entry(
                 &mut span,
                 (log_offset, len),

@@ -12,7 +12,6 @@ use crate::small_file::{ChecksumStatus, read_text, split_checksum, with_checksum
 const ABORT_FILE: &str = "abort";
 const SYNC_FLUSH: &str = "SYNC_FLUSH";
 
-/// How the last run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopKind {
     Clean,

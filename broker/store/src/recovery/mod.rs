@@ -8,7 +8,7 @@
 //!
 //! The checkpoint file states an offset up to which log and queues are on disk. The scan starts 64 MiB before that
 //! offset. It goes back further than the last three log files only if the offset itself is further back. Without a
-//! checkpoint written by mini-MQ, or with known corruption, it reads at least those three files.
+//! checkpoint written by mini-MQ, or with known damage, it reads at least those three files.
 //!
 //! # The durable offset
 //!
@@ -24,10 +24,10 @@
 //! * An intact record whose header states its actual offset: it is kept.
 //! * A *torn tail*, an incomplete write that the crash explains (see `tail`): the log ends here, and later records are
 //!   moved to the folder `cut/`.
-//! * Other corruption, followed by an intact record: a *hole*. It is reported and never served. The scan continues at
-//!   the end that the corrupt record's header states. Below the durable offset, it may also search for the next intact
+//! * Other damage, followed by an intact record: a *hole*. It is reported and never served. The scan continues at the
+//!   end that the damaged record's header states. Below the durable offset, it may also search for the next intact
 //!   record.
-//! * Other corruption with nothing after it: the log ends here. If the log is known to have been longer, it has a *lost
+//! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, it has a *lost
 //!   end*.
 //! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, and is
 //!   recognised by being older than the preceding record *and* having a queue offset that is already used.
@@ -108,8 +108,7 @@ pub trait Derived {
         Ok(())
     }
 
-    /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Filler entries, which
-    /// have no message, do not count.
+    /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Fillers do not count.
     fn largest_end(&self) -> PhysicalOffset;
 
     /// The first record that queues or index lack. Records from there on must be passed to [`Derived::accept`] again.

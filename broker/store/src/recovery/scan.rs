@@ -1,5 +1,5 @@
-//! The recovery scan: reads the commit log at startup, finds its end and its corrupt ranges, and passes the records to
-//! the *derived* data (consume queues and index).
+//! The recovery scan: reads the commit log at startup, finds its end and its damaged ranges, and passes the records to
+//! the derived data.
 //!
 //! Normally only the last part of the log is read. Three offsets decide which part:
 //!
@@ -11,10 +11,8 @@
 //! A record between `start` and `dispatch_from` must already have its queue entry. If one does not, the queues cannot
 //! be trusted, and the scan is repeated over the whole log.
 //!
-//! A corrupt range is at first only a `Suspect`. If an intact record follows, the range is a *hole* in the log, and is
-//! listed as "damaged"; otherwise the log ends where the range begins. The log also ends at a *torn tail*: corruption
-//! that can be an unfinished write of the last crash. The *durable* offset is how far the log is known to have been on
-//! disk.
+//! A damaged range is at first only a `Suspect`. If an intact record follows, the range is a hole; otherwise the log
+//! ends where the range begins.
 
 mod suspects;
 
@@ -41,48 +39,39 @@ use crate::offset::PhysicalOffset;
 
 /// This many files at the end of the log are scanned, unless the checkpoint shows that they were flushed.
 const TAIL_FILES_TO_SCAN: usize = 3;
-/// This many bytes before the checkpointed offset are scanned anyway. Readers and the background scrub check older
-/// data.
+/// This many bytes before the checkpointed offset are scanned anyway. Readers and the scrub check older data.
 const RECHECKED_BYTES: i64 = 64 << 20;
 /// To start in the middle of a file, the scan needs a record boundary. It looks for a consume queue entry that points
 /// into a window of this many bytes.
 const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 /// RocketMQ subtracts this margin from the checkpoint's times, ms.
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
-/// Progress is reported once per this many bytes.
 const PROGRESS_BYTES: i64 = 16 << 20;
-/// The reason that is reported if the log ends at `Scan::max_end`.
 const DIVERGED_REASON: &str = "from here on it differs from its master's log";
 
-/// Result of the scan.
 pub(crate) struct ScanResult {
     pub(crate) report: RecoveryReport,
     /// Next queue offsets according to the records.
     pub(crate) queues: QueueOffsets,
-    /// Store time of the last whole record.
     pub(crate) last_store_timestamp: i64,
     /// Records from here on were passed to [`Derived::accept`].
     pub(crate) dispatched_from: i64,
     pub(crate) trailing: TrailingData,
 }
 
-/// The data after the recovered end of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TrailingData {
-    /// Whether the data begins with corruption that the crash explains.
+    /// Whether the data begins with damage that the crash explains.
     pub(crate) is_torn_tail: bool,
     /// The end of the last completely written record in the data, if there is one.
     pub(crate) records_end: Option<i64>,
 }
 
-/// Input of the scan.
 pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
-    /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
-    /// Decides which corruption is a torn tail.
     pub(crate) tail: TailRule,
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
@@ -95,7 +84,6 @@ pub(crate) struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Scans the log and passes its records to `derived`.
     pub(crate) fn run(
         &self,
         derived: &mut dyn Derived,
@@ -208,8 +196,7 @@ impl Scan<'_> {
         let Some(reason) = pass.walk(start, progress, started)? else {
             return Ok(None);
         };
-        // No intact record follows the remaining suspects, so the log ends at the first of them. Then find out what
-        // truncation (`Cut`) will discard.
+        // No intact record follows the remaining suspects, so the log ends at the first of them.
         let end = pass
             .suspects
             .first()
@@ -269,20 +256,19 @@ impl Scan<'_> {
             .flushed_offset?
             .min(self.checkpoint.dispatched_offset?);
         let from = on_disk.min(needed_from).min(self.max_end) - RECHECKED_BYTES;
-        // Give up if nothing would be saved, or if earlier scans have found corruption: only scanning tells whether it
-        // is still there.
+        // Give up if nothing would be saved, or if earlier scans have found damage: only scanning tells whether it is
+        // still there.
         if from <= first_file_start || !self.known_damage.is_empty() {
             return None;
         }
         let searched = PhysicalOffset(from)..PhysicalOffset(from + RECORD_SEARCH_BYTES);
         let at = derived.record_starts(searched).ok()?.first()?.at.get();
-        // The queue entry may be corrupt, so verify that a record starts there.
+        // The queue entry may be damaged, so verify that a record starts there.
         self.store_timestamp_at(at).map(|_| at)
     }
 
-    /// Log offset of the first file that the scan may need. This is the earliest of: the last `TAIL_FILES_TO_SCAN` used
-    /// files, the file with `needed_from` or with `max_end`, and, after a crash, the file that the checkpoint points
-    /// to.
+    /// The earliest of: the last `TAIL_FILES_TO_SCAN` used files, the file with `needed_from` or with `max_end`, and,
+    /// after a crash, the file that the checkpoint points to.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
@@ -389,8 +375,6 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// The largest of: the checkpoint's flushed offset, the end of the last record with a queue entry, and the start of
-    /// the last file whose first record is intact. At most `max_end`.
     fn durable_offset(&self, derived: &dyn Derived) -> i64 {
         let flushed = self.checkpoint.flushed_offset.unwrap_or(0);
         let last_used_file = self
@@ -418,7 +402,6 @@ fn full_scan_error(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
     })
 }
 
-/// The state of one pass over the log.
 struct Pass<'a, 'd> {
     scan: &'a Scan<'a>,
     derived: &'d mut dyn Derived,
@@ -435,20 +418,17 @@ struct Pass<'a, 'd> {
     damaged: Vec<DamagedRange>,
     records: u64,
     last_store_timestamp: i64,
-    /// End of the last intact record, or of its file if the end-of-file marker follows it.
+    /// End of the last intact record, or of its file if the end mark follows it.
     end: i64,
     progress_reported_at: i64,
     found_torn_tail: bool,
 }
 
-/// Result of reading at one offset.
 enum ReadOutcome {
     Continue,
-    /// The queues lack a record.
     MissingInQueues,
-    /// There is no record here. Contains the reason.
     NoRecord(String),
-    /// A corrupt record whose length is known.
+    /// A damaged record whose length is known.
     Suspect(Suspect),
 }
 
@@ -483,8 +463,6 @@ impl Pass<'_, '_> {
                     elapsed: started.elapsed(),
                 });
             }
-            // At corruption, the log ends if it is a torn tail, or if `resync` or `skip_corrupt_record` finds no later
-            // record at which to continue.
             match self.read_next()? {
                 // The scanner has not moved, so no file contains this offset.
                 ReadOutcome::Continue if self.scanner.position() == at => {
@@ -515,14 +493,13 @@ impl Pass<'_, '_> {
         }
     }
 
-    /// Reads the record at the present position.
     fn read_next(&mut self) -> Result<ReadOutcome, StoreError> {
         let at = self.scanner.position();
         match self.scanner.step(self.end_of_files)? {
             Step::CaughtUp => Ok(ReadOutcome::Continue),
             Step::EndOfFile => {
-                // Count the end-of-file marker as part of the log, because slaves have copied it. Without it this log
-                // would be shorter than theirs, and could diverge.
+                // Count the end mark as part of the log, because slaves have copied it. Without it this log would be
+                // shorter than theirs, and could diverge.
                 if self.scanner.position() <= self.scan.max_end {
                     self.end = self.scanner.position();
                 }
@@ -546,7 +523,7 @@ impl Pass<'_, '_> {
                         at, end, reason,
                     )));
                 }
-                // The record is intact. Before `dispatch_from`, it must already have its queue entry.
+                // Before `dispatch_from`, a record must already have its queue entry.
                 self.derived.see(&record)?;
                 let is_topic_deleted = self.derived.is_deleted(&record);
                 let should_dispatch = at >= self.dispatch_from;
@@ -556,7 +533,6 @@ impl Pass<'_, '_> {
                 {
                     return Ok(ReadOutcome::MissingInQueues);
                 }
-                // An intact record follows the suspects, so they are holes and not the end of the log.
                 confirm_holes(
                     &mut self.suspects,
                     &mut self.damaged,
@@ -587,7 +563,6 @@ impl Pass<'_, '_> {
                 Ok(ReadOutcome::Suspect(suspect))
             }
             Step::Nothing { reason, size } => {
-                // The header is invalid. If the record's end can still be determined, the record becomes a suspect.
                 let stated_end = size.map(|size| at + size as i64);
                 Ok(match self.end_despite_damaged_head(at)?.or(stated_end) {
                     Some(end) => ReadOutcome::Suspect(Suspect::without_record(at, end, reason)),
@@ -598,8 +573,6 @@ impl Pass<'_, '_> {
     }
 }
 
-/// Whether a record is left over from before an earlier truncation: it is older than its predecessor, and its queue
-/// offset is already used.
 fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp: i64) -> bool {
     let next_offset = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
     record.store_timestamp() < last_store_timestamp
@@ -607,7 +580,6 @@ fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp:
         && record.queue_offset() < next_offset
 }
 
-/// Whether the queues lack a record that they should have had before this start.
 fn is_missing_in_queues(consume_queue_ends: &QueueOffsets, record: &RecordRef<'_>) -> bool {
     has_queue_offset(record.sys_flag())
         && consume_queue_ends

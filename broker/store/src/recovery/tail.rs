@@ -1,10 +1,7 @@
-//! Chooses how recovery treats corruption in the commit log. There are two kinds:
+//! Chooses whether recovery takes damage in the commit log for a torn tail or for a hole.
 //!
-//! - A *torn tail* is the end of the log that a crash has left incomplete. The log is truncated where it begins.
-//! - A *hole* is corruption of data that was stored. The records after it are kept.
-//!
-//! An intact record after the corruption does not prove a hole, because unflushed pages reach the disk in any order. So
-//! the rule depends on what the last stop can have lost.
+//! An intact record after the damage does not prove a hole, because unflushed pages reach the disk in any order. So the
+//! rule depends on what the last stop can have lost.
 //!
 //! Intact records inside a torn tail are removed with it. Keeping them would do harm: one may mark a delayed message or
 //! a transaction as delivered, although the record that delivers it was lost. A slave would not notice the gap either.
@@ -13,17 +10,17 @@ use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
 use crate::epochs::EpochsContent;
 
-/// Which corruption the last crash can have caused.
+/// Which damage the last crash can have caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TornWrites {
-    /// Only the last write can be torn. Corruption followed by an intact record is therefore a hole.
+    /// Only the last write can be torn. Damage followed by an intact record is therefore a hole.
     LastWrite,
-    /// Any corruption from this log offset on starts the torn tail, because only some unflushed pages may have reached
-    /// the disk.
+    /// Any damage from this log offset on starts the torn tail, because only some unflushed pages may have reached the
+    /// disk.
     AnyFrom(i64),
-    /// From this log offset on, corruption starts the torn tail if it includes a sector of zeros, the sign of a page
-    /// that was never written. Unlike `AnyFrom`, this asks for evidence before it truncates, because these records may
-    /// have been flushed and acknowledged. If the truncation removes intact records, a health alarm is raised.
+    /// From this log offset on, damage starts the torn tail if it includes a sector of zeros, the sign of a page that
+    /// was never written. Unlike `AnyFrom`, this asks for evidence before it truncates, because these records may have
+    /// been flushed and acknowledged. If the truncation removes intact records, a health alarm is raised.
     ZerosFrom(i64),
 }
 
@@ -35,17 +32,16 @@ pub(crate) struct TailRule {
 }
 
 impl TailRule {
-    /// Without a valid checkpoint, all corruption before an intact record is a hole.
+    /// Without a valid checkpoint, all damage before an intact record is a hole.
     pub(crate) const UNKNOWN: Self = Self {
         safe_offset: 0,
         torn: TornWrites::LastWrite,
     };
 
-    /// Chooses the rule from the way in which the broker's last run ended.
+    /// Chooses the rule from the way in which the last run ended.
     ///
     /// `queues_end` is the log offset after the last record that has a consume queue entry. It can be more recent than
-    /// the checkpoint, which lags by about a second. `epochs` is the saved replication state, or `None` for a
-    /// standalone store.
+    /// the checkpoint, which lags by about a second. `epochs` is `None` for a standalone store.
     pub(crate) fn for_last_run(
         run: LastRun,
         checkpoint: &CheckpointContent,

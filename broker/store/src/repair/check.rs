@@ -1,6 +1,6 @@
-//! Finds and repairs corruption in the commit log of an open store. Recovery checks only the last files, and a disk can
-//! lose data at any time. Corrupt ranges (*parts*) are added to the store's `DamageList`. The broker then fetches
-//! intact bytes from another member of its broker set (a master and its slaves) and calls `repair`, or else `give_up`.
+//! Finds and repairs damage in the commit log of an open store. Recovery checks only the last files, and a disk can
+//! lose data at any time. For each part in the `DamageList`, the broker fetches intact bytes from another member of its
+//! set and calls `repair`, or else `give_up`.
 //!
 //! What these do depends on when the part was found:
 //!
@@ -28,8 +28,6 @@ use crate::log_check::{check_records, read_handles};
 use crate::patch::Patch;
 use crate::store::Store;
 
-/// Scans a range of the store's log, passes each intact record to `visit`, and adds corrupt parts to the `DamageList`.
-/// Returns the offset at which the scan ended.
 pub(crate) fn check_log(
     store: &Store,
     range: Range<i64>,
@@ -46,7 +44,7 @@ pub(crate) fn check_log(
     )
 }
 
-/// Adds the corrupt parts in `range` to the `DamageList`. The range need not start at a record boundary.
+/// Adds the damaged parts in `range` to the `DamageList`. The range need not start at a record boundary.
 ///
 /// # Errors
 /// When a queue cannot be read.
@@ -102,7 +100,7 @@ pub fn read_or_zeros(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreE
     Ok(bytes.into())
 }
 
-/// Writes intact records over all or some of a corrupt part. A part that recovery found stays listed until the store is
+/// Writes intact records over all or some of a damaged part. A part that recovery found stays listed until the store is
 /// reopened.
 ///
 /// # Errors
@@ -132,7 +130,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     Ok(())
 }
 
-/// Abandons the repair of a corrupt part, so that consumers skip its messages.
+/// Abandons the repair of a damaged part, so that consumers skip its messages.
 ///
 /// # Errors
 /// When the decision cannot be written to disk.

@@ -1,14 +1,12 @@
-//! Helps a restarted broker restore the end of its commit log from another member of its broker set (a master and its
-//! slaves). An *epoch* is a range of the log that one master wrote; replicas compare epochs to find where their logs
-//! diverge.
+//! Helps a restarted broker restore the end of its commit log from another member of its broker set.
 
 use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
 /// The end of the log as recovery found it, when acknowledged records may be missing after it. Recovery cannot be sure,
-/// because corruption of the last records can look like an incomplete write, or leave no trace at all. Another member
-/// may still have those records.
+/// because damage of the last records can look like an incomplete write, or leave no trace at all. Another member may
+/// still have those records.
 #[derive(Clone, Copy, Debug)]
 pub struct DoubtfulEnd {
     /// The log offset of the recovered end.
@@ -33,8 +31,7 @@ impl DoubtfulEnd {
         // recorded.
         let is_known_incomplete = !epochs.intact || corruption.lost_end().is_some();
         let may_have_lost_records = match &report.cut {
-            // Recovery has truncated the log. That may be a loss, unless replication requested the truncation
-            // (`epochs.cut`).
+            // A truncation may be a loss, unless replication requested it.
             Some(_) => epochs.cut.is_none(),
             // Nothing was truncated, but an unclean shutdown may have lost records without a trace. That matters only
             // on a master: a slave fetches missing records from its master anyway.

@@ -1,5 +1,5 @@
 //! The retention thread, which deletes old files in periodic rounds (`DefaultMessageStore` of RocketMQ 4.9.8). It also
-//! makes the store's admission gate refuse messages while a disk is too full.
+//! makes the gate refuse messages while a disk is too full.
 //!
 //! A commit log file may be deleted while it is being read; its bytes stay available until the readers finish.
 //! Afterwards, the consume queue and index files that refer only to deleted log files are deleted too.
@@ -28,15 +28,12 @@ use crate::io::Space;
 use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
-/// Maximum number of log files deleted in one round.
 const MAX_FILES_PER_ROUND: usize = 10;
 /// Number of rounds that delete expired files after [`Cleaner::clean_now`].
 const MANUAL_ROUNDS: u32 = 20;
-/// Time before the first round.
 const FIRST_ROUND_DELAY: Duration = Duration::from_secs(60);
-/// Interval between checks of the disks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval while messages are refused, so that they are soon accepted again when there is space.
+/// Short, so that messages are soon accepted again when there is space.
 const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Result of a round.
@@ -82,7 +79,6 @@ pub struct Cleaner {
     deletable_below: AtomicI64,
     /// Start of the log when queues and index were last cleaned.
     cleaned_to: Mutex<i64>,
-    /// The disk-usage warning of the last check, if any.
     warning: Mutex<Option<String>>,
     stop: AtomicBool,
     wakeup: Signal,
@@ -91,7 +87,6 @@ pub struct Cleaner {
 /// Settings that can change at run time.
 #[derive(Clone, Debug)]
 struct Settings {
-    /// The disk usage percentages at which files are deleted and messages are refused.
     watermarks: Watermarks,
     deletion_hours: Vec<u8>,
     retention_ms: i64,
@@ -203,7 +198,6 @@ impl Cleaner {
         self.wakeup.wait(time, || self.stop.load(Ordering::Acquire))
     }
 
-    /// The loop of the thread.
     pub(crate) fn run(&self) {
         let mut until_round = FIRST_ROUND_DELAY;
         let mut until_check = Duration::ZERO;
@@ -309,7 +303,7 @@ impl Cleaner {
         Some(bytes_below(self.log_space()?, limit))
     }
 
-    /// The space on the commit log's disk. If the log spans several disks, returns the emptiest.
+    /// If the log spans several disks, returns the space of the emptiest.
     fn log_space(&self) -> Option<Space> {
         self.log_folders
             .iter()
@@ -317,7 +311,7 @@ impl Cleaner {
             .min_by_key(|space| used_percent(*space))
     }
 
-    /// The space on the consume queues' disk. Until their folder exists, returns that of the store's root.
+    /// Until the queues' folder exists, returns the space of the store's root.
     fn queue_space(&self) -> Option<Space> {
         let disk = &self.log.disk;
         disk.space(self.queues.folder())
@@ -342,7 +336,6 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
-        // Delete log files if a disk is short of space (`verdict.space`), at the configured hours, or on request.
         if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.files_above_limit());
         }
@@ -352,7 +345,6 @@ impl Cleaner {
         report
     }
 
-    /// Whether the local hour is one of `deleteWhen`.
     fn is_deletion_hour(&self) -> bool {
         let now = Timestamp::from_millisecond(self.clock.now_ms()).unwrap_or_default();
         let hour = now.to_zoned(self.zone.clone()).hour();
@@ -421,7 +413,7 @@ impl Cleaner {
         deleted
     }
 
-    /// Whether the file that starts at this log offset is older than the retention time. False if its age is unknown.
+    /// False if the file's age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
         // after it, so use the first age from here on that is not negative.
@@ -443,14 +435,12 @@ impl Cleaner {
         }
     }
 
-    /// Deletes the parts of queues and index that refer to deleted log files.
     fn clean_queues_and_index(&self, report: &mut CleanReport) -> Result<(), StoreError> {
         let log_min = self.log.min_offset().get();
         let mut cleaned_to = self.cleaned_to.lock();
         if log_min <= *cleaned_to {
             return Ok(());
         }
-        // Drop the deletion records that no longer concern any message in the log.
         self.queues.prune_deletions(log_min);
         let mut last_disk_check = Instant::now();
         for queue in self.queues.all() {

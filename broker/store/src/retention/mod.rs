@@ -1,10 +1,5 @@
 //! Deletes old files, and refuses messages when a disk is full (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
-//! | module | what |
-//! |---|---|
-//! | [`watermark`] | decides what to do at which disk usage; no I/O |
-//! | [`cleaner`] | the thread that deletes log files, queue files and index files |
-//!
 //! Related code elsewhere: `ConsumeQueues::delete_topics` deletes topics, and the commit log itself detects a
 //! completely full disk when it creates its next file.
 

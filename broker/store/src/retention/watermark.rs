@@ -11,14 +11,13 @@ const NO_LIMIT: u64 = 100;
 /// Used part of the disks in percent; `None` if a folder does not exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUse {
-    /// The commit log's disk. If the log spans several disks, the one with the most free space.
+    /// The commit log's disk. If the log spans several disks, the one with the lowest usage.
     pub log: Option<u64>,
     /// The disk of the consume queues.
     pub queues: Option<u64>,
 }
 
 impl DiskUse {
-    /// The usage of the fuller disk.
     pub(super) fn highest(self) -> Option<u64> {
         self.log.max(self.queues)
     }
@@ -71,7 +70,6 @@ impl Watermarks {
         self.force.min(self.refuse)
     }
 
-    /// A warning for the operator if a disk is near or above a threshold, with the consequence of exceeding it.
     pub(super) fn warning(&self, disks: DiskUse, may_delete_early: bool) -> Option<String> {
         let percent = disks.highest()?;
         let (limit, consequence) = if may_delete_early {

@@ -1,6 +1,4 @@
-//! Lists the files of a store for read-only verification: the commit log, the consume queues, their extension files
-//! (`ext`, with extra filter data for each entry), and the key index. Infers the size settings from the files, so that
-//! no configuration is needed.
+//! Lists the files of a store. Infers the size settings from them, so that no configuration is needed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,7 +30,6 @@ pub struct StoreSizes {
 /// The `(start offset, length, path)` of each file of the log, of one queue or of its extension, sorted by offset.
 pub(super) type Files = Vec<(i64, u64, PathBuf)>;
 
-/// All files of a store.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) sizes: StoreSizes,
@@ -46,7 +43,6 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Topics whose folder contains no queue.
     pub(super) fn topics_without_queues(&self, root: &Path) -> Vec<String> {
         let folders = list(&RealDisk, &root.join("consumequeue")).unwrap_or_default();
         let topics = folders.into_iter().filter(|entry| entry.is_folder);
@@ -56,7 +52,7 @@ impl Layout {
             .collect()
     }
 
-    /// Scans the store at `root`. A file size that `options` does not give is inferred from the existing files.
+    /// A file size that `options` does not give is inferred from the existing files.
     pub(super) fn of(root: &Path, options: &ReaderOptions) -> Result<Self, StoreError> {
         let folders = match options.commit_log_folders.as_slice() {
             [] => vec![root.join("commitlog")],
@@ -167,7 +163,6 @@ fn files_of(folder: &Path) -> Result<Files, StoreError> {
     Ok(files.collect())
 }
 
-/// The files of each queue of each topic.
 fn queue_files(folder: &Path) -> Result<BTreeMap<(String, i32), Files>, StoreError> {
     let mut queues = BTreeMap::new();
     let topics = list(&RealDisk, folder)?.into_iter();

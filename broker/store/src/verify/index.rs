@@ -1,7 +1,5 @@
-//! Compares the key index with the records of the commit log, for the read-only verification of a store. An index file
-//! is a hash table: *slots* point to *entries*, each with the hash of a message key and the record's log offset
-//! (`physical`). Entries are in log order, so one merging pass finds keys without an entry, and *dangling* entries
-//! without a record.
+//! Compares the key index with the records of the commit log. Entries are in log order, so one merging pass finds keys
+//! without an entry, and *dangling* entries without a record.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -15,7 +13,6 @@ use crate::error::StoreError;
 use crate::index::{IndexEntries, NumberedEntry};
 use crate::offset::PhysicalOffset;
 
-/// Bytes read at a time.
 const MAX_READ_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -23,7 +20,7 @@ pub(super) struct IndexCheck {
     files: VecDeque<PathBuf>,
     /// The (slot count, entry count) of an index file. If they are unknown, the index is not checked.
     sizes: Option<(u32, u32)>,
-    /// Whether to verify the slots too. They are up to date only after a clean shutdown.
+    /// The slots are up to date only after a clean shutdown.
     check_slots: bool,
     log_min: i64,
     current: Option<IndexEntries>,

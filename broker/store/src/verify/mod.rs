@@ -1,19 +1,12 @@
-//! Read-only access to a broker's store (commit log, consume queues and key index), for offline tools. A broker must
-//! not have the store open, unless the caller allows it. A *finding* is one problem that verification reports.
+//! Read-only access to a broker's store, for offline tools. A broker must not have the store open, unless the caller
+//! allows it. A *finding* is one problem that verification reports.
 //!
 //! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
 //! [`StoreReader::for_each_record`] returns every intact record. [`StoreReader::verify`] checks every record of the
-//! log, compares queues and index with it, and reports what a broker's next recovery would truncate, mark as corrupt or
+//! log, compares queues and index with it, and reports what a broker's next recovery would truncate, mark as damaged or
 //! rebuild.
 //!
 //! Nothing is written: files are opened for reading only, and the `lock` file is only queried.
-//!
-//! | module | what |
-//! |---|---|
-//! | `files` | finds the files, their sizes, and reads them |
-//! | `queues` | compares consume queues with the log |
-//! | `index` | compares index files with the log |
-//! | `report` | the result |
 
 mod files;
 mod index;
@@ -58,7 +51,7 @@ type RecordObserver<'a> = dyn FnMut(&RecordRef<'_>) + 'a;
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
     /// Read the store even if a broker has it open. The end of the log then changes during the read, and may be
-    /// reported as corrupt.
+    /// reported as damaged.
     pub while_running: bool,
     /// Folders of the commit log (`storePathCommitLog` and read-only ones); `commitlog` under the root if empty.
     pub commit_log_folders: Vec<PathBuf>,
@@ -90,7 +83,6 @@ pub struct StoreReader {
     layout: Layout,
     delay_levels: DelayLevels,
     checkpoint: CheckpointContent,
-    /// The offset range of the oldest log files, if they are missing although retention has not deleted them.
     lost_start: Option<Range<i64>>,
     clean: bool,
     max_findings: usize,
@@ -163,7 +155,7 @@ impl StoreReader {
         self.layout.log.iter().map(describe).collect()
     }
 
-    /// Calls `visit` for every intact record of the log in order. Returns a report of what is corrupt or would be
+    /// Calls `visit` for every intact record of the log in order. Returns a report of what is damaged or would be
     /// truncated, or `None` if `visit` stopped the scan.
     ///
     /// # Errors
@@ -201,8 +193,6 @@ impl StoreReader {
         self.check(progress, &mut |_| {})
     }
 
-    /// Runs the recovery scan with a `Verifier`, which compares queues and index with each record, and collects the
-    /// findings.
     fn check(
         &self,
         progress: &mut dyn FnMut(RecoveryProgress),
@@ -304,7 +294,7 @@ impl StoreReader {
         self.layout.log.first().map_or(0, |file| file.base)
     }
 
-    /// Reads the whole log with the scan that a broker's recovery uses, so that both agree on what is corrupt and where
+    /// Reads the whole log with the scan that a broker's recovery uses, so that both agree on what is damaged and where
     /// the log ends. Each record goes to `verifier`.
     fn scan(
         &self,
@@ -320,7 +310,7 @@ impl StoreReader {
             clean: self.clean,
             delay_levels: &self.delay_levels,
             max_end: i64::MAX,
-            // Without a flushed offset, RocketMQ has used the store last, so the list of corrupt ranges may be
+            // Without a flushed offset, RocketMQ has used the store last, so the list of damaged ranges may be
             // outdated.
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
@@ -334,7 +324,7 @@ impl StoreReader {
                 }
                 None => Vec::new(),
             },
-            // Report all corruption, even after the offset at which recovery would truncate the log.
+            // Report all damage, even after the offset at which recovery would truncate the log.
             tail: TailRule::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };
@@ -365,7 +355,7 @@ pub fn verify_and_show(
 ///   records of deleted topics.
 struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
-    /// The callback of `verify_and_show`. Unlike `visit`, it also gets corrupt records that were once written
+    /// The callback of `verify_and_show`. Unlike `visit`, it also gets damaged records that were once written
     /// completely, and it cannot stop the scan.
     observe: Option<&'a mut RecordObserver<'a>>,
     deletions: Deletions,

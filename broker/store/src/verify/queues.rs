@@ -1,8 +1,8 @@
-//! Compares consume queues with the records of the commit log, for the read-only verification of a store. Both are read
-//! in the order of the log, so only a position in each queue and a block of its entries are kept in memory.
+//! Compares consume queues with the records of the commit log. Both are read in the order of the log, so only a
+//! position in each queue and a block of its entries are kept in memory.
 //!
-//! A *filler* is an entry without a message. A record is *superseded* if it rightly has no entry, mostly because its
-//! topic was deleted. If the topic was then recreated, its queue offsets restart at 0 and belong to newer records.
+//! A record is *superseded* if it rightly has no entry, mostly because its topic was deleted. If the topic was then
+//! recreated, its queue offsets restart at 0 and belong to newer records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -18,10 +18,8 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::recovery::RecordPlace;
 
-/// Number of entries read at a time.
 const ENTRIES_PER_READ: i64 = 256;
-/// Length of an extension unit (an entry's optional filter data) up to its bit map: length (2 bytes), tags code (8),
-/// store time (8).
+/// Length of an extension unit up to its bit map: length (2 bytes), tags code (8), store time (8).
 const EXT_UNIT_HEADER_LEN: usize = 18;
 
 #[derive(Debug)]
@@ -37,7 +35,6 @@ pub(super) struct QueueCheck {
 
 #[derive(Debug)]
 struct Queue {
-    /// The start byte, length and path of each file, sorted.
     files: Files,
     ext_files: Files,
     file_len: i64,
@@ -56,7 +53,6 @@ struct Queue {
     suspect_count: u64,
 }
 
-/// Maximum length of `suspect_entries`.
 const MAX_SUSPECT_ENTRIES: usize = 1_000;
 
 impl QueueCheck {
@@ -108,12 +104,10 @@ impl QueueCheck {
         self.queues.values().flat_map(BTreeMap::values)
     }
 
-    /// The highest log offset at which a record with a queue entry ends.
     pub(super) fn largest_end(&self) -> i64 {
         self.all().filter_map(Queue::last_end).max().unwrap_or(0)
     }
 
-    /// The starts of records in a range of the log, sorted.
     pub(super) fn record_starts(
         &self,
         range: &Range<PhysicalOffset>,
@@ -173,7 +167,6 @@ impl QueueCheck {
             self.counts.superseded += std::mem::take(&mut queue.suspect_count);
             queue.suspect_entries.clear();
         }
-        // Check the queue offsets between the previous record and this one, for which the log had no records.
         for skipped in queue.next..queue_offset.min(queue.end) {
             let entry = queue.entry(skipped)?;
             // The entry is dangling if it points into the part of the log already scanned. If it points further ahead,
@@ -331,13 +324,11 @@ impl Queue {
         Ok(entries(&bytes).collect())
     }
 
-    /// The end of the last message's record.
     fn last_end(&self) -> Option<i64> {
         let (_, entry) = self.last(self.end, is_message).ok()??;
         entry.physical_end()
     }
 
-    /// Returns an entry, if it was written.
     fn entry(&mut self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let (from, block) = &self.cached_block;
         let cached = usize::try_from(queue_offset - from)
@@ -362,7 +353,6 @@ impl Queue {
         Ok(last.map_or(self.first, |(queue_offset, _)| queue_offset + 1))
     }
 
-    /// The last entry below the queue offset `below` that satisfies `predicate`, with its queue offset.
     fn last(
         &self,
         below: i64,

@@ -1,8 +1,6 @@
-//! The report of a store's read-only verification: the problems found in the commit log, the consume queues and the key
-//! index, and whether a broker's next recovery would fix them.
+//! The problems that a verification has found, and whether a broker's next recovery would fix them.
 //!
-//! A consume queue has one entry per message: its log offset, its size, and a hash of its tag (the "tags code"). The
-//! `number` of a queue entry or a message is its queue offset.
+//! The `number` of a queue entry or a message is its queue offset.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,7 +15,7 @@ use crate::recovery::{Cut, RecoveryReport};
 /// A problem in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A corrupt range of the log. The next recovery records it as corrupt, and its messages are never served.
+    /// A damaged range of the log. The next recovery records it as damaged, and its messages are never served.
     Damaged(DamagedRange),
     /// The valid log ends before the data does, as after a torn write. The next recovery truncates the rest.
     Cut(Cut),
@@ -265,8 +263,8 @@ impl Findings {
         }
     }
 
-    /// The findings that indicate real corruption: those that the next recovery does not fix, unlike the normal effects
-    /// of a crash or of copying a running store. Returns the first of them, and their total number.
+    /// The findings that indicate real damage: those that the next recovery does not fix, unlike the normal effects of
+    /// a crash or of copying a running store. Returns the first of them, and their total number.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
         (&self.unrecoverable, self.total - self.recoverable)

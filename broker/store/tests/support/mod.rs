@@ -17,7 +17,6 @@ use minimq_store::{
     QueueOffset, StoreClock, StoreConfig, StoreError,
 };
 
-/// A record that the queues received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
     pub at: i64,
@@ -152,7 +151,6 @@ pub fn append_one(log: &LogStore, message: AppendMessage<'_>) -> AppendOutcome {
     outcomes.remove(0)
 }
 
-/// Waits for a flush on this thread.
 pub fn wait_flushed(log: &LogStore, end: PhysicalOffset) -> FlushOutcome {
     let (sender, receiver) = std::sync::mpsc::channel();
     log.wait_flushed(end, Box::new(move |outcome| sender.send(outcome).unwrap()));

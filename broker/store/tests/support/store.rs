@@ -50,7 +50,6 @@ pub fn messages(store: &Store, topic: &str, queue_id: i32) -> Vec<MessageView> {
     messages_of(store, topic, queue_id, &mut NoFilter)
 }
 
-/// The messages that pass a filter.
 pub fn messages_of(
     store: &Store,
     topic: &str,
@@ -79,13 +78,11 @@ pub fn messages_of(
     messages
 }
 
-/// The bodies of these messages.
 pub fn bodies(store: &Store, topic: &str, queue_id: i32) -> Vec<String> {
     let body = |message: &MessageView| String::from_utf8(message.body().to_vec()).unwrap();
     messages(store, topic, queue_id).iter().map(body).collect()
 }
 
-/// The bytes of a store's log from `from` on.
 pub fn log_bytes(store: &Store, from: i64) -> Vec<u8> {
     let mut bytes = vec![0; (store.log().max_offset().get() - from) as usize];
     let mut done = 0;

@@ -40,7 +40,7 @@ pub(super) struct FaultRules {
     pub(super) maps_copies: bool,
     pub(super) used: u64,
     pub(super) refused_allocations: u64,
-    /// Number of modifying operations ("changes") started so far.
+    /// Number of changes started so far.
     pub(super) changes: u64,
     /// From this change on there is no power.
     pub(super) powerless_from: Option<u64>,
@@ -51,7 +51,6 @@ pub(super) struct FaultRules {
 pub(super) type Hook = Box<dyn FnOnce() + Send>;
 
 impl Faults {
-    /// Called before every change. Counts it, runs the hooks that are due, and fails if the power is off.
     pub(super) fn begin_change(&self) -> io::Result<()> {
         let mut rules = self.rules.lock();
         let change = rules.changes;

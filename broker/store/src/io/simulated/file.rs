@@ -21,8 +21,8 @@ pub(super) struct SimulatedFile {
     durable: Mutex<Vec<u8>>,
     /// The sectors that a write has given a block. Any other sector of zeros is a hole.
     written: Mutex<BTreeSet<usize>>,
-    /// The file's mapping, if any. Only the bytes below its *published* end are complete. Later ones still belong to
-    /// the mapping's writer, so a sync does not make them durable.
+    /// Only the bytes below the mapping's published end are complete. Later ones still belong to the mapping's writer,
+    /// so a sync does not make them durable.
     region: Mutex<Option<std::sync::Weak<Region>>>,
     modified: Mutex<SystemTime>,
     faults: Arc<Faults>,
@@ -47,7 +47,6 @@ impl SimulatedFile {
         self.live.lock().len()
     }
 
-    /// End of the readable bytes: the mapping's published end, or `usize::MAX` if the file is not mapped.
     fn readable_end(&self) -> usize {
         match self
             .region

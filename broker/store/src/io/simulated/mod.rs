@@ -38,7 +38,6 @@ const FILE_LIMIT: usize = 4096;
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
     faults: Arc<Faults>,
-    /// Number of power cuts so far.
     power_cuts: u64,
     is_without_threads: bool,
     file_caches: FileCaches,

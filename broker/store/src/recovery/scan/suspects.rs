@@ -1,24 +1,15 @@
-//! How the recovery scan at startup handles corruption in the commit log. Corruption is either a *hole*, which intact
-//! records follow, or the end of the log, where the log is truncated. The scan (`Pass`) cannot tell at once which it
-//! is. When it fails to read a record, it takes these steps:
+//! How the recovery scan handles damage. It cannot tell at once whether that is a hole or the end of the log, so when
+//! it fails to read a record, it takes these steps:
 //!
-//! 1. If the record's header is corrupt, `end_despite_damaged_head` tries to find the record's end anyway.
-//! 2. `starts_torn_tail` checks for a *torn tail*: writes that the last crash interrupted. If so, the log ends.
-//! 3. Otherwise the scan looks for the next record: with `skip_corrupt_record` if it knows the corrupt record's end,
+//! 1. If the record's header is damaged, `end_despite_damaged_head` tries to find the record's end anyway.
+//! 2. `starts_torn_tail` checks for a torn tail. If there is one, the log ends.
+//! 3. Otherwise the scan looks for the next record: with `skip_corrupt_record` if it knows the damaged record's end,
 //!    and else with `resync`. If there is none, the log ends. If there is one, the skipped range is added to
 //!    `suspects`.
 //! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
 //!    first suspect.
 //!
 //! After the scan, `has_data_after` and `end_of_complete_records` find out what the truncation will discard.
-//!
-//! Other terms:
-//!
-//! - An *end mark* (`MAGIC_BLANK`) pads the unused rest of a log file.
-//! - `SEAL` is the checksum property at the end of a record.
-//! - `durable` is the offset up to which the log is known to have been on disk.
-//! - `derived` is the data built from the log: the consume queues and the key index.
-//! - A *stale* record is intact, but left over from before an earlier truncation.
 
 use std::ops::Range;
 
@@ -41,8 +32,6 @@ use crate::recovery::tail::TornWrites;
 /// This many bytes after the log's end are searched to find out whether truncation discards any data.
 const TRAILING_SEARCH_BYTES: i64 = 4 << 20;
 
-/// A corrupt range that may be either the end of the log or a hole. It is reported as a hole once an intact record
-/// follows it.
 #[derive(Clone)]
 pub(super) struct Suspect {
     pub(super) range: DamagedRange,
@@ -56,7 +45,6 @@ impl Suspect {
         self.bytes.last().is_some_and(|byte| *byte != 0)
     }
 
-    /// A corrupt range without a readable record.
     pub(super) fn without_record(from: i64, to: i64, reason: String) -> Self {
         Self {
             range: DamagedRange::without_record(from..to, reason),
@@ -66,12 +54,12 @@ impl Suspect {
 }
 
 impl Pass<'_, '_> {
-    /// Finds the end of the record at `at`, whose header is corrupt. This succeeds if the record is intact once its
+    /// Finds the end of the record at `at`, whose header is damaged. This succeeds if the record is intact once its
     /// size field is corrected, or if another record starts where the size field points.
     pub(super) fn end_despite_damaged_head(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
         let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
-        // Assume that the record ends with the next checksum property, and test whether it is intact with that size.
+        // Assume that the record ends with the next seal, and test whether it is intact with that size.
         if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
             && let Some(end) = self.end_of_next_checksum(at)?
         {
@@ -85,14 +73,14 @@ impl Pass<'_, '_> {
         Ok((size > 0 && self.is_plausible_record_start(stated_end, at)?).then_some(stated_end))
     }
 
-    /// Whether writes that the last crash interrupted explain this corruption. Also updates `found_torn_tail`.
+    /// Whether writes that the last crash interrupted explain this damage. Also updates `found_torn_tail`.
     pub(super) fn starts_torn_tail(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let at = suspect.range.from.get();
         let is_torn = match self.scan.tail.torn {
             // The crash can have torn only the last write, so an intact record after this range would show it to be a
             // hole. Let the scan look for one.
             TornWrites::LastWrite => false,
-            // From `start` on, only some of the pages may have reached the disk, so the crash explains any corruption.
+            // From `start` on, only some of the pages may have reached the disk, so the crash explains any damage.
             TornWrites::AnyFrom(start) => at >= start,
             // These records may have been flushed and acknowledged, so require evidence of a page that was never
             // written.
@@ -104,7 +92,7 @@ impl Pass<'_, '_> {
         Ok(is_torn)
     }
 
-    /// Whether the corrupt range is all zeros within one of the disk sectors that it touches, as after a lost write.
+    /// Whether the damaged range is all zeros within one of the disk sectors that it touches, as after a lost write.
     fn has_sector_of_zeros(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let file_size = self.scan.config.mapped_file_size_commit_log as i64;
         let mut at = suspect.range.from.get();
@@ -124,8 +112,8 @@ impl Pass<'_, '_> {
         Ok(false)
     }
 
-    /// The end of the next checksum property, which locates the end of a record whose length fields are corrupt. The
-    /// checksum is written last, so that record was complete.
+    /// The end of the next seal, which locates the end of a record whose length fields are damaged. The seal is written
+    /// last, so that record was complete.
     fn end_of_next_checksum(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let bytes = self.scanner.peek(at, LONGEST_RECORD)?;
         let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
@@ -133,7 +121,7 @@ impl Pass<'_, '_> {
         Ok(len.filter(is_complete).map(|len| at + len as i64))
     }
 
-    /// Moves the scanner past a corrupt record that states its size. Returns false if the log ends at that record.
+    /// Moves the scanner past a damaged record that states its size. Returns false if the log ends at that record.
     pub(super) fn skip_corrupt_record(&mut self, suspect: Suspect) -> Result<bool, StoreError> {
         if let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && suspect.is_complete()
@@ -185,10 +173,9 @@ impl Pass<'_, '_> {
         })
     }
 
-    /// After corruption, moves the scanner to the next intact record. Returns false if the log ends here.
+    /// After damage, moves the scanner to the next intact record. Returns false if the log ends here.
     pub(super) fn resync(&mut self, mut suspect: Suspect) -> Result<bool, StoreError> {
         let at = suspect.range.from.get();
-        // Corruption beyond the part that is known to have been on disk ends the log.
         if at >= self.durable {
             return Ok(false);
         }
@@ -207,9 +194,9 @@ impl Pass<'_, '_> {
         Ok(true)
     }
 
-    /// The end of the last completely written record at or after the corruption at `from`. A message body that looks
-    /// like a record may give a false positive. That is harmless, because the result only decides whether to keep a
-    /// copy of the truncated bytes or raise an alarm.
+    /// The end of the last completely written record at or after the damage at `from`. A message body that looks like a
+    /// record may give a false positive. That is harmless, because the result only decides whether to keep a copy of
+    /// the truncated bytes or raise an alarm.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
         // Allow for the longest possible record, because `maxMessageSize` may have been higher when it was written.
         let max_gap = TRAILING_SEARCH_BYTES + LONGEST_RECORD as i64;
@@ -222,7 +209,7 @@ impl Pass<'_, '_> {
         if end.is_some() || self.found_torn_tail {
             return Ok(end);
         }
-        // No intact record follows, but the corrupt record itself may have been written completely.
+        // No intact record follows, but the damaged record itself may have been written completely.
         match self
             .suspects
             .first()
@@ -281,7 +268,6 @@ pub(super) fn confirm_holes(
             reason = %suspect.range.reason,
             "damaged part of the commit log: never served"
         );
-        // If the corrupt record's queue is known, reserve its queue offset, unless its topic was deleted.
         if suspect.range.record.is_some()
             && let Ok(record) = RecordRef::parse_slice(&suspect.bytes)
             && !derived.is_deleted(&record)
