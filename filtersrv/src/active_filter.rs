@@ -1,6 +1,4 @@
-//! `ActiveFilter`: the filter server's run-time state of a filter that a consumer group uses for a topic. It holds the
-//! compiled code (a WebAssembly module or an expression), the sandbox instance, statistics, and the backoff after a
-//! timeout. A *batch* is the messages of one pull, which are evaluated together.
+//! The run-time state of a filter that a consumer group uses for a topic.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,7 +14,7 @@ use parking_lot::Mutex;
 use crate::evaluator::{Evaluator, FilterCode};
 use crate::statistics::{BatchCounts, Statistics};
 
-/// The (initial, maximum) backoff, during which a filter that has timed out is not run. It doubles with each timeout.
+/// The initial and the maximum backoff. It doubles with each timeout.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// (count, duration): a filter is considered fast after `count` consecutive batches that each took less than
 /// `duration`.
@@ -27,7 +25,6 @@ const FAILING_THRESHOLD: u64 = 20;
 /// seconds.
 const BLOCKED_WINDOW: Duration = Duration::from_secs(60);
 
-/// The topic and group that use a filter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct FilterKey {
     pub(crate) topic: Arc<str>,
@@ -58,12 +55,10 @@ struct FailedMessage {
     is_repeated: bool,
 }
 
-/// A filter in use.
 pub(crate) struct ActiveFilter {
     pub(crate) key: FilterKey,
-    /// The filter's name. RocketMQ's protocol calls it a class name, since its filters are Java classes.
     pub(crate) class_name: Arc<str>,
-    /// The parameters of a filter that an operator has deployed. `None` if a consumer has uploaded the filter.
+    /// `None` if a consumer has uploaded the filter.
     pub(crate) deployment: Option<Arc<Deployment>>,
     pub(crate) reads_bodies: bool,
     pub(crate) code: FilterCode,
@@ -72,9 +67,7 @@ pub(crate) struct ActiveFilter {
     back_off: Mutex<BackOff>,
     /// The last failure in each queue, by queue id.
     failed_messages: Mutex<HashMap<i32, FailedMessage>>,
-    /// The number of consecutive fast batches.
     fast_streak: AtomicU32,
-    /// The ratio of evaluated to kept messages in the last batch.
     evaluated_per_kept: AtomicU32,
 }
 
@@ -104,7 +97,6 @@ impl ActiveFilter {
         }
     }
 
-    /// SHA-256 of the filter's code as it was uploaded.
     pub(crate) fn hash(&self) -> FilterHash {
         self.code.hash()
     }
@@ -113,8 +105,8 @@ impl ActiveFilter {
         &self.slot
     }
 
-    /// Prepares to evaluate messages. A WebAssembly module reuses the instance in `slot`, or gets a new one if that is
-    /// missing or unusable. `limit` overrides the engine's time limit for a message.
+    /// A module reuses the instance in `slot`, or gets a new one if that is missing or unusable. `limit` overrides the
+    /// engine's time limit for a message.
     pub(crate) fn evaluator<'s>(
         &'s self,
         slot: &'s mut Option<Instance>,
@@ -144,14 +136,12 @@ impl ActiveFilter {
         }))
     }
 
-    /// Drops the instance if it is not in use.
     pub(crate) fn drop_idle_instance(&self) {
         if let Ok(mut slot) = self.slot.try_lock() {
             *slot = None;
         }
     }
 
-    /// Pauses the filter, because it has timed out or failed to start.
     pub(crate) fn start_backoff(&self, now: Instant, offset: i64, reason: &str) {
         // Record the error now: the batch's statistics are added only at its end, and a pull that sees the backoff
         // earlier needs the cause.
@@ -161,12 +151,11 @@ impl ActiveFilter {
         back_off.until = Some(now + back_off.wait);
     }
 
-    /// Clears the backoff after a batch without a timeout.
     pub(crate) fn reset_backoff(&self) {
         *self.back_off.lock() = BackOff::default();
     }
 
-    /// Records the outcome of a batch: the queue offset at which it failed, or `None` if it succeeded.
+    /// `failed_offset` is the queue offset at which the batch failed, if it did.
     pub(crate) fn record_batch_end(&self, queue_id: i32, failed_offset: Option<i64>) {
         let mut failed_messages = self.failed_messages.lock();
         let before = failed_messages.remove(&queue_id);
@@ -190,7 +179,6 @@ impl ActiveFilter {
         self.failed_messages.lock().values().any(blocks)
     }
 
-    /// Records how long a batch took.
     pub(crate) fn record_duration(&self, time: Duration) {
         // Batches of a filter run one after the other, so no update is lost.
         let streak = if time < FAST_THRESHOLD.1 {
@@ -201,7 +189,6 @@ impl ActiveFilter {
         self.fast_streak.store(streak, Ordering::Relaxed);
     }
 
-    /// Records that the filter has kept `kept` of a batch's `evaluated` messages.
     pub(crate) fn record_selectivity(&self, kept: u64, evaluated: u64) {
         let ratio = u32::try_from(evaluated / kept.max(1)).unwrap_or(u32::MAX);
         self.evaluated_per_kept
@@ -219,13 +206,11 @@ impl ActiveFilter {
         self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
     }
 
-    /// The rest of the pause, or `None` if the filter is not paused.
     pub(crate) fn remaining_backoff(&self, now: Instant) -> Option<Duration> {
         let until = self.back_off.lock().until?;
         Some(until.saturating_duration_since(now)).filter(|wait| !wait.is_zero())
     }
 
-    /// Adds the statistics of a batch.
     pub(crate) fn record_counts(&self, counts: BatchCounts) {
         self.statistics.lock().add(counts);
     }
@@ -244,7 +229,7 @@ impl ActiveFilter {
         ))
     }
 
-    /// The filter's statistics. `uploaders` is the number of connections that uploaded it.
+    /// `uploaders` is the number of connections that uploaded the filter.
     pub(crate) fn stats(&self, uploaders: usize, now: Instant) -> FilterStats {
         // An instance that is busy with a batch is reported with no memory, to avoid waiting for it.
         let memory = self
@@ -282,7 +267,6 @@ impl ActiveFilter {
         }
     }
 
-    /// Logs the statistics if they have changed.
     pub(crate) fn log_stats_if_changed(&self, uploaders: usize, now: Instant) {
         if !self.statistics.lock().take_changed() {
             return;
@@ -408,7 +392,6 @@ mod tests {
         assert_eq!(filter.stats(1, now).state, "active");
     }
 
-    /// Collects log output.
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<u8>>>);
 

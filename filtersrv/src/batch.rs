@@ -1,7 +1,6 @@
-//! The filter server's core: passes a batch of messages pulled from a broker through a filter, which is a WebAssembly
-//! module or an expression. Each message is *decided* (kept or dropped), or left *undecided* for a later batch if a
-//! limit is reached. Each filter processes one batch at a time. Kept messages are unmodified slices of the broker's
-//! answer.
+//! Passes a batch of messages through a filter. Each message is *decided* (kept or dropped), or left *undecided* for a
+//! later batch if a limit is reached. Each filter processes one batch at a time. Kept messages are unmodified slices of
+//! the broker's answer.
 //!
 //! Filters run on a limited pool of blocking threads. But handing a batch to another thread and back takes many times
 //! longer than an ordinary filter needs. So a filter that has been fast runs inline on the connection's task, with a
@@ -24,13 +23,11 @@ use crate::config::ErrorPolicy;
 use crate::evaluator::EvaluationError;
 use crate::statistics::BatchCounts;
 
-/// Time limits for a filter that runs on the connection's task.
 const INLINE_LIMITS: TimeLimits = TimeLimits {
     message: Some(Duration::from_millis(1)),
     batch: Duration::from_millis(2),
 };
 
-/// Time limits of a batch.
 #[derive(Debug, Clone, Copy)]
 struct TimeLimits {
     /// CPU time limit for one message; a slower message is left undecided. With `None`, the WebAssembly engine's own
@@ -40,18 +37,14 @@ struct TimeLimits {
     batch: Duration,
 }
 
-/// How a batch ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BatchEnd {
-    /// Every message is decided.
     AllDecided,
     /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
     /// The filter failed on the message at this queue offset and the policy is `fail`, or the filter does not start.
     Failed {
-        /// Queue offset.
         offset: i64,
-        /// The error text.
         reason: String,
         /// False if the filter could not be started, so that the message is not to blame.
         has_started: bool,
@@ -60,12 +53,10 @@ pub(crate) enum BatchEnd {
     Corrupt {
         /// Queue offset after the last valid record, if there was one.
         next_offset: Option<i64>,
-        /// What is wrong.
         reason: String,
     },
 }
 
-/// Result of a batch.
 #[derive(Debug)]
 pub(crate) struct BatchResult {
     /// The kept records. Adjacent records are one slice.
@@ -74,13 +65,11 @@ pub(crate) struct BatchResult {
     pub(crate) verdicts: String,
     /// Counts the values whose type did not fit a filter expression. Empty for a WebAssembly module.
     pub(crate) mismatches: MismatchCounter,
-    /// How the batch ended.
     pub(crate) end: BatchEnd,
     /// Whether the batch decided a message or failed. False only if even its first message is undecided.
     has_outcome: bool,
 }
 
-/// Runs batches.
 #[derive(Debug)]
 pub(crate) struct BatchRunner {
     threads: Arc<Semaphore>,
@@ -109,8 +98,7 @@ impl BatchRunner {
         body: Bytes,
         max_kept: u64,
     ) -> Result<BatchResult, String> {
-        // A filter is either registered by a consumer or deployed by an operator. For a deployed filter the broker
-        // applies the error policy, so use `Fail` to report every failure to it.
+        // For a deployed filter the broker applies the error policy, so use `Fail` to report every failure to it.
         let policy = filter
             .deployment
             .as_ref()
@@ -136,7 +124,6 @@ impl BatchRunner {
     }
 }
 
-/// What a batch has collected so far.
 struct BatchProgress<'b> {
     body: &'b Bytes,
     /// The byte ranges of the kept records in `body`.
@@ -174,8 +161,7 @@ impl BatchProgress<'_> {
     }
 }
 
-/// Evaluates the records on the current thread, and updates the filter's statistics. `slot` holds the filter's
-/// WebAssembly instance between batches.
+/// `slot` holds the filter's instance between batches.
 fn run_batch(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
@@ -198,11 +184,9 @@ fn run_batch(
         max_kept - progress.remaining,
         progress.verdicts.len() as u64,
     );
-    // If the instance cannot be reused (it is "spent"), drop it now, because it may hold much memory after a large
-    // body.
+    // Drop a spent instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
     let has_outcome = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
-    // Remember for this queue where the filter failed, if it did. Repeated failures at one offset show a blocked queue.
     if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
@@ -222,8 +206,7 @@ fn run_batch(
     }
 }
 
-/// Decides for each record whether to keep it, until a limit or an error ends the batch. The outer loop obtains a
-/// filter instance, and the inner loop uses it until it is spent: it has trapped, or its memory has grown too large.
+/// The outer loop obtains an instance, and the inner loop uses it until it is spent.
 fn evaluate_records(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
@@ -254,7 +237,6 @@ fn evaluate_records(
             Ok(evaluator) => evaluator,
             Err(error) => return handle_start_failure(filter, progress, offset, &error),
         };
-        // Processes messages until the instance must be replaced.
         let mut message_start = Instant::now();
         while let Some(Ok(view)) = &next {
             if progress.counts.received() > 0 && message_start.duration_since(begin) >= limits.batch
@@ -262,8 +244,6 @@ fn evaluate_records(
                 return BatchEnd::Undecided(view.queue_offset());
             }
             if progress.remaining == 0 {
-                // Enough messages are kept. The batch had no timeout, so reset the backoff with which a filter is
-                // paused after timeouts.
                 filter.reset_backoff();
                 return BatchEnd::Undecided(view.queue_offset());
             }
@@ -306,7 +286,7 @@ fn evaluate_records(
     BatchEnd::AllDecided
 }
 
-/// Counts the decision about a message. Returns how the batch ends, if it ends here.
+/// Returns how the batch ends, if it ends here.
 fn record_verdict(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,
@@ -360,8 +340,7 @@ fn record_verdict(
     timed_out.then(|| BatchEnd::Undecided(offset.saturating_add(1)))
 }
 
-/// Ends the batch because no filter instance could be started. This is a failure under every error policy, since no
-/// message can be decided.
+/// An instance that does not start is a failure under every error policy, since no message can be decided.
 fn handle_start_failure(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,

@@ -1,5 +1,4 @@
-//! The entry point of `mqfiltersrv`, the filter server: parses options, loads the configuration, starts the server,
-//! prints the ready line, and shuts down on a signal.
+//! The program `mqfiltersrv`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -46,7 +45,6 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let started_at = Instant::now();
     let config = load_config(arguments)?;
-    // If an option asks for the configuration, print it and exit.
     if arguments.options.prints(&config) {
         return Ok(());
     }

@@ -1,6 +1,5 @@
-//! Compiles uploaded WebAssembly filters on background threads. If several clients upload the same module, it is
-//! compiled once. Compiling cannot be interrupted, so it never runs on a network thread, and the number of waiting
-//! modules is limited.
+//! Compiles uploaded modules on background threads. If several clients upload the same module, it is compiled once.
+//! Compiling cannot be interrupted, so it never runs on a network thread, and the number of waiting modules is limited.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -13,7 +12,6 @@ use minimq_protocol::internal::verdicts::MAX_CACHED_MODULES;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Result of a compilation.
 pub(crate) type CompileResult = Result<Arc<Filter>, CompileError>;
 
 /// Modules of at least this size go to a separate thread. They take seconds to compile, and smaller ones should not
@@ -56,16 +54,12 @@ struct Job {
     done: watch::Sender<Option<CompileResult>>,
 }
 
-/// A compilation that may not have ended yet.
 #[derive(Debug)]
 pub(crate) enum Compilation {
-    /// The result is known already.
     Finished(CompileResult),
-    /// The module is being compiled, or waits for that.
     Waiting(watch::Receiver<Option<CompileResult>>),
 }
 
-/// The limit of waiting modules is reached.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "[OVERLOAD]system busy: {0} modules wait to be compiled, that is the limit; upload again later"
@@ -83,7 +77,6 @@ pub(crate) struct Compiler {
 }
 
 impl Compiler {
-    /// Starts the threads.
     pub(crate) fn start(engine: Engine, max_in_flight: usize) -> std::io::Result<Self> {
         let compilations = Arc::new(Mutex::default());
         let start_thread = || {
@@ -163,7 +156,6 @@ fn run_job(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
 }
 
 impl Compilation {
-    /// Waits for the result.
     pub(crate) async fn wait(&mut self) -> CompileResult {
         match self {
             Self::Finished(compiled) => compiled.clone(),

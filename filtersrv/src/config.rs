@@ -1,9 +1,4 @@
-//! The configuration keys of the filter server, which runs WebAssembly message filters beside a broker. Keys have
-//! RocketMQ's names where RocketMQ has them.
-//!
-//! A consumer uploads its filter, or names one in an HTTP repository (RocketMQ's "repertory"). A *deployed* filter is
-//! instead attached to a consumer group by an operator. A *module* is a filter's code, and an *instance* is a running
-//! copy of a module. *Stock* clients are RocketMQ's own.
+//! The configuration keys of the filter server. Keys have RocketMQ's names where RocketMQ has them.
 //!
 //! A key is declared as `field: type = default, "name in the file", options`. In defaults, `memory::at_most(bytes, n)`
 //! caps `bytes` at 1/n of the available memory.
@@ -276,7 +271,6 @@ impl FiltersrvConfig {
         ServerTls::from_keys(tls::values(self))
     }
 
-    /// TLS towards the broker.
     pub(crate) fn client_tls(&self) -> ClientTls {
         ClientTls::of_server(tls::values(self))
     }

@@ -1,5 +1,5 @@
-//! Handles the broker's requests for deployed filters, which an operator has attached to a consumer group.
-//! `LOAD_FILTER` compiles and starts a filter, and `JUDGE_MESSAGES` asks which of some messages it keeps.
+//! Handles the broker's requests for deployed filters. `LOAD_FILTER` compiles and starts a filter, and `JUDGE_MESSAGES`
+//! asks which of some messages it keeps.
 //!
 //! These requests arrive only over the connection that this filter server has opened to its broker. If a filter is
 //! unknown here, the broker loads it again.
@@ -34,7 +34,6 @@ const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
 /// A deployment waits this multiple of `filterCompileWait`, because the admin tools of earlier releases do not retry.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
-/// Receives the requests of the broker.
 #[derive(Default)]
 pub(crate) struct BrokerRequests(OnceLock<Weak<State>>);
 
@@ -68,11 +67,9 @@ fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Compiles a module or an expression, and starts it with its parameters.
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let header: LoadFilterRequest<'_> = command.header().map_err(error_text)?;
-    // An attachment binds the filter to a topic and group, and has its parameters. Without one, the module is only
-    // compiled.
+    // Without an attachment, the module is only compiled.
     let attachment = header
         .attachment
         .map(|json| FilterAttachment::from_json(json.as_bytes()));
@@ -135,16 +132,13 @@ fn still_compiling(command: &Command) -> Command {
         .with_remark("the filter server is still compiling the module; try again")
 }
 
-/// Runs the messages in the request body through a loaded filter. Answers with a verdict for each, and with the
-/// filter's log lines.
 async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     let header: JudgeMessagesRequest = command.header().map_err(error_text)?;
     let Some(mut filter) = state.deployed.get_and_touch(header.id) else {
         // This code makes the broker load the filter again.
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
-    // A dry run uses a copy of the filter, so that it does not change the real filter's statistics or trigger its
-    // backoff after failures.
+    // A dry run uses a copy of the filter, so that it changes neither the real filter's statistics nor its backoff.
     if command.ext.contains(DRY_RUN) {
         filter = Arc::new(filter.clone_for_test_run());
     }
@@ -192,7 +186,6 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     if !filter.reads_bodies {
         answer.ext.push(IGNORES_BODIES, "true");
     }
-    // Report the values whose type did not fit the expression.
     if let Some(report) = filter.code.mismatches(&batch.mismatches) {
         answer.ext.push(
             MismatchReport::FIELD,

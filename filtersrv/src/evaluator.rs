@@ -15,7 +15,6 @@ use minimq_protocol::sys_flag::message::is_compressed;
 /// thread pool.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
 
-/// The compiled form of a filter.
 #[derive(Clone)]
 pub(crate) enum FilterCode {
     Module(Arc<Filter>),
@@ -66,7 +65,6 @@ impl FilterCode {
     }
 }
 
-/// Why a filter did not decide on a message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EvaluationError {
     #[error("{0}")]
@@ -83,7 +81,6 @@ impl EvaluationError {
 
 /// A filter that is ready for a sequence of messages.
 pub(crate) enum Evaluator<'f> {
-    /// A sandbox instance of the module.
     Module(Batch<'f>),
     Expression(&'f Expression),
 }
@@ -109,7 +106,6 @@ impl Evaluator<'_> {
             && (message.size() > MAX_INLINE_RECORD_BYTES || is_compressed(message.sys_flag()))
     }
 
-    /// Whether the module's instance must be replaced before the next message.
     pub(crate) fn needs_new_instance(&self) -> bool {
         matches!(self, Self::Module(batch) if batch.is_spent())
     }

@@ -1,6 +1,5 @@
-//! Tracks the WebAssembly filters that consumers have uploaded, by topic, group and connection, and chooses the filter
-//! for each pull. In *repository mode*, consumers only register a class name, and the server fetches that module over
-//! HTTP.
+//! Tracks the filters that consumers have uploaded, by topic, group and connection, and chooses the filter for each
+//! pull.
 //!
 //! Callers pass in the time, and no function blocks.
 
@@ -15,10 +14,9 @@ use crate::active_filter::{ActiveFilter, FilterKey};
 /// Consumers upload their filter every 30 s. A filter that nobody has uploaded for this long does not count when one
 /// is chosen for a connection without an upload.
 const RECENT_UPLOAD_WINDOW: Duration = Duration::from_secs(60);
-/// A filter's WebAssembly instance is dropped when it is unused for this long. The compiled filter stays.
+/// A filter's instance is dropped when it is unused for this long. The compiled filter stays.
 const INSTANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One filter of a topic and group.
 #[derive(Debug)]
 struct Upload {
     filter: Arc<ActiveFilter>,
@@ -38,7 +36,6 @@ struct GroupFilters {
     used_at: Instant,
 }
 
-/// All filters in use.
 #[derive(Debug)]
 pub(crate) struct FilterRegistry {
     entries: HashMap<FilterKey, GroupFilters>,
@@ -47,7 +44,6 @@ pub(crate) struct FilterRegistry {
     limit: usize,
 }
 
-/// Description of an upload.
 #[derive(Debug, Clone)]
 pub(crate) struct UploadInfo {
     pub(crate) key: FilterKey,
@@ -59,10 +55,8 @@ pub(crate) struct UploadInfo {
     pub(crate) connection: Option<u64>,
 }
 
-/// The choice for a pull.
 #[derive(Debug)]
 pub(crate) enum FilterChoice {
-    /// The filter to use.
     Filter(Arc<ActiveFilter>),
     /// Members of the group use different filters, and this connection has uploaded none.
     Ambiguous,
@@ -73,13 +67,11 @@ pub(crate) enum FilterChoice {
     NotFetched(Option<String>),
 }
 
-/// The limit of filters is reached.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} filters are in use, that is the limit (maxFilters); upload again later")]
 pub(crate) struct RegistryFull(usize);
 
 impl FilterRegistry {
-    /// A registry for up to `limit` filters.
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             entries: HashMap::new(),
@@ -109,7 +101,6 @@ impl FilterRegistry {
             };
             return info.crc == 0 && info.connection.map_or(has_filter, is_served);
         };
-        // The module is known. Move it to the end, as the latest upload.
         let mut upload = entry.uploads.remove(at);
         upload.uploaded_at = now;
         upload.used_at = now;
@@ -189,7 +180,6 @@ impl FilterRegistry {
         installed
     }
 
-    /// In repository mode: whether a topic and group has no filter yet.
     pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.entries
             .get(key)
@@ -294,12 +284,11 @@ impl FilterRegistry {
         uploads.is_none_or(|uploads| !uploads.contains_key(key))
     }
 
-    /// Forgets which filters this connection uploaded.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.connections.remove(&connection);
     }
 
-    /// Removes and returns the filters that were unused for `expiry`. Also drops idle WebAssembly instances.
+    /// Removes and returns the filters that were unused for `expiry`. Also drops idle instances.
     pub(crate) fn expire(&mut self, expiry: Duration, now: Instant) -> Vec<Arc<ActiveFilter>> {
         let mut expired = Vec::new();
         for entry in self.entries.values_mut() {

@@ -1,5 +1,5 @@
-//! Flow control of the filter server: limits the pull requests in flight, and the message bytes that they have fetched
-//! from the broker, for each consumer group and in total.
+//! Limits the pull requests in flight, and the message bytes that they have fetched from the broker, for each consumer
+//! group and in total.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Limits on the pulls in flight and their bytes, for each group and in total.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FlowLimits {
     pub(crate) pulls_per_group: usize,
@@ -28,7 +27,6 @@ struct Usages {
     all: Usage,
 }
 
-/// Counts the pulls in flight and their bytes.
 #[derive(Debug)]
 pub(crate) struct FlowControl {
     limits: FlowLimits,
@@ -51,7 +49,6 @@ impl FlowControl {
         })
     }
 
-    /// The number of pulls in flight.
     pub(crate) fn pulls(&self) -> usize {
         self.usages.lock().all.pulls
     }
@@ -158,7 +155,6 @@ impl Drop for PullPermit {
     }
 }
 
-/// Bytes that are being sent to a consumer.
 struct ChargedBytes {
     flow: Arc<FlowControl>,
     group: Arc<str>,

@@ -1,5 +1,4 @@
-//! The request dispatcher of the filter server, a process beside a broker that filters messages for consumers. It
-//! checks access, then handles a pull, a filter upload or a request for statistics.
+//! Checks access, and dispatches the requests of consumers.
 
 use std::sync::Arc;
 
@@ -23,7 +22,6 @@ const ACCESS_CHECKED_CODES: [i32; 4] = [
     request::GET_FILTER_STATS,
 ];
 
-/// Passes requests of connections to the filter server.
 pub(crate) struct Handler(pub(crate) Arc<State>);
 
 impl Service for Handler {
@@ -41,8 +39,8 @@ impl Service for Handler {
         answers: &mut Answers<'_>,
     ) {
         let state = &self.0;
-        // Refuse a client that a proxy relays from outside (its "gateway") if the broker has access control and this
-        // server has none. The client could otherwise read the broker's messages through this server's account.
+        // Refuse a client that comes through the gateway if the broker has access control and this server has none. The
+        // client could otherwise read the broker's messages through this server's account.
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()
@@ -98,7 +96,7 @@ pub(crate) fn not_supported(command: &Command, answers: &mut Answers<'_>) {
     answers.refuse(command.id(), response::REQUEST_CODE_NOT_SUPPORTED, &remark);
 }
 
-/// Authenticates the sender, checks its rights on the topics and groups in the request, and returns its rights.
+/// Authenticates the sender, and checks its rights on the topics and groups in the request.
 fn check_access(
     state: &State,
     command: &Command,

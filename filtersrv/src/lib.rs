@@ -3,20 +3,18 @@
 //! accepts. It stores nothing on disk: after a restart, consumers upload their filters again.
 //!
 //! To read the code, begin with `server`, which starts and stops everything, and `handler`, which dispatches requests.
-//! Their shared state is in `state`.
+//! `upload` accepts a module, `pull` serves a pull, and `batch` runs a filter. The crate `minimq_filter_engine`
+//! validates and sandboxes the modules.
 //!
-//! * Uploads: `upload` accepts a module, and `compiler` compiles it. Alternatively, `repository` fetches modules over
-//!   HTTP.
-//! * Pulls: `pull` serves them, `flow` limits them, `filter_registry` chooses the filter, and `batch` runs it.
-//! * Filters: `active_filter` is a filter's run-time state, and `evaluator` is the common interface of WebAssembly and
-//!   expression filters.
-//! * Filters that an operator has deployed at the broker: `loaded` holds them, and `deployed` runs them at the broker's
-//!   request.
-//! * Monitoring: `statistics` and `metrics`.
-//! * Startup: `command_line` is the program `mqfiltersrv`, `config` has the configuration keys, and `registration`
-//!   registers this server with the broker.
-//!
-//! The crate `minimq_filter_engine` validates and sandboxes the modules.
+//! * A *module* is a filter's WebAssembly code, and an *instance* is a running copy of it. An instance is *spent* when
+//!   it must be replaced, because it has failed or its memory has grown too large.
+//! * A filter's name is its *class name*, since RocketMQ's filters are Java classes.
+//! * In *repository mode*, consumers upload no code. They register a class name, and the server fetches that module
+//!   over HTTP.
+//! * A *deployed* filter is a module or a `WHERE` expression that an operator has bound to a topic and a group at the
+//!   broker. That binding is an *attachment*. The broker has this server run the filter.
+//! * A *batch* is the messages of one pull, which are evaluated together.
+//! * The *backoff* is the time during which a filter is not run, after it has timed out or failed to start.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]
 

@@ -1,6 +1,4 @@
-//! The table of message filters that the broker has loaded into this filter server. Each entry belongs to
-//! an *attachment*: an operator's binding of a filter to a topic and a consumer group. That topic and group are the
-//! filter's `key`.
+//! The deployed filters that the broker has loaded into this filter server.
 
 use std::collections::HashMap;
 use std::sync::Arc;

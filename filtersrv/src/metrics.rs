@@ -1,5 +1,4 @@
-//! The readiness check, health problems and Prometheus metrics of a filter server, which runs consumers' message
-//! filters.
+//! The readiness check, health problems and Prometheus metrics.
 
 use std::fmt;
 
@@ -45,7 +44,6 @@ impl Monitored for State {
         problems
     }
 
-    /// Writes the metrics: first those of the whole server, then those of each filter.
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
         let stats = self.statistics();
         for (name, help, value) in [
@@ -79,7 +77,6 @@ impl Monitored for State {
     }
 }
 
-/// How many messages each filter kept, dropped or failed on.
 fn write_message_counts(series: &mut Series<'_>, filters: &[FilterStats]) -> fmt::Result {
     type Count = fn(&FilterStats) -> i64;
     let counts: [(&str, &str, Count); 3] = [

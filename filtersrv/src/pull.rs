@@ -1,9 +1,5 @@
-//! The filter server's handler of consumers' pull requests. Each pull is forwarded to the broker, the returned messages
-//! run through the consumer's filter, and the consumer gets those that the filter keeps. If it keeps none, the server
-//! pulls again; each pull from the broker is a *round*.
-//!
-//! Consumers upload their filters to this server with a separate request, unless the server is configured to fetch them
-//! from a repository.
+//! Each pull is forwarded to the broker, the returned messages run through the consumer's filter, and the consumer gets
+//! those that the filter keeps. If it keeps none, the server pulls again; each pull from the broker is a *round*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +25,6 @@ use crate::filter_registry::FilterChoice;
 use crate::flow::PullPermit;
 use crate::state::State;
 
-/// The longest time for which the broker may hold a long poll.
 const MAX_LONG_POLL: Duration = Duration::from_secs(19);
 /// If no message matches, the server pulls up to this many batches, and for up to this time, before it answers.
 const MAX_ROUNDS: usize = 16;
@@ -38,7 +33,6 @@ const MAX_ROUNDS_TIME: Duration = Duration::from_millis(500);
 const MAX_PULL_MESSAGES: u32 = 1024;
 /// How long to wait for the broker's answer, in addition to the time for which it may hold the pull.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a pull waits for its filter to be uploaded.
 const UPLOAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The content of a pull, copied from the read buffer.
@@ -53,14 +47,11 @@ struct Pull {
     queue_id: i32,
     offset: i64,
     count: u32,
-    /// How long the broker may hold the pull as a long poll.
     long_poll_time: Duration,
-    /// The offset to commit for the group.
     commit_offset: Option<i64>,
     sub_version: i64,
 }
 
-/// The answer to the consumer.
 #[derive(Debug)]
 struct Answer {
     code: i32,
@@ -114,7 +105,6 @@ impl PullProgress {
         }
     }
 
-    /// Tells the consumer to pull again from the offset reached so far.
     fn retry_immediately(&self) -> Answer {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
@@ -130,7 +120,7 @@ impl PullProgress {
     }
 }
 
-/// Handles a pull request. `disconnected` is cancelled when the connection closes.
+/// `disconnected` is cancelled when the connection closes.
 pub(crate) fn pull(
     state: &Arc<State>,
     disconnected: &CancellationToken,
@@ -251,8 +241,6 @@ async fn serve(state: &State, pull: Pull, mut permit: PullPermit) -> (Answer, Pu
     (answer, permit)
 }
 
-/// Returns the filter for this pull. Refuses if the server is stopping or not yet registered with its broker, or if the
-/// filter is missing or backing off.
 async fn ready_filter(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
     if state.stop.is_cancelled() {
         return Err(Answer::error(
@@ -316,7 +304,7 @@ async fn may_broadcast(state: &State, group: &str) -> bool {
 
 /// The filter for this pull. Waits a moment for an upload if there is none.
 async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Answer> {
-    // If filters are fetched from a repository instead of uploaded, the whole group has one filter.
+    // In repository mode, the whole group has one filter.
     let wants_own =
         state.config.client_upload_filter_class_enable && needs_own_filter(state, pull).await;
     let deadline = tokio::time::Instant::now() + UPLOAD_WAIT;
@@ -328,7 +316,6 @@ async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Ans
         let choice = {
             let mut registry = state.registry.lock();
             match wants_own && registry.lacks_upload(pull.connection_id, &pull.key) {
-                // No filter, and no refused upload whose reason could be reported.
                 true => FilterChoice::None(None),
                 false => registry.choose(pull.connection_id, &pull.key, Instant::now()),
             }
@@ -427,11 +414,8 @@ async fn pull_until_match(
     offsets.retry_immediately()
 }
 
-/// What to do after an answer of the broker.
 enum Step {
-    /// Pull again, because there is nothing for the consumer.
     PullAgain,
-    /// Send this answer.
     Answer(Answer),
 }
 
@@ -506,7 +490,6 @@ async fn handle_broker_answer(
             None
         }
         BatchEnd::Undecided(next) => {
-            // The batch stopped early, because its time was up or it has kept enough messages.
             offsets.next = next;
             None
         }
@@ -543,7 +526,6 @@ fn filter_failure(offsets: &PullProgress, key: &FilterKey, reason: &str) -> Answ
     }
 }
 
-/// The pull request for the broker.
 fn broker_request(
     state: &State,
     pull: &Pull,

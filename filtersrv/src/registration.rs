@@ -20,13 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::FiltersrvConfig;
 
-/// Time limit of a registration.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a failed registration. It does not grow, because groups with filters wait for this server as soon as
 /// their broker is back.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Name and id of the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BrokerIdentity {
     pub(crate) name: String,
@@ -35,7 +33,6 @@ pub(crate) struct BrokerIdentity {
     allows_anonymous: bool,
 }
 
-/// The registration of this server.
 pub(crate) struct Registration {
     broker_addr: String,
     /// The address at which consumers reach this server. Set when the port is bound, before `run`.
@@ -44,12 +41,10 @@ pub(crate) struct Registration {
     /// The client for registrations and for the broker's requests. Pulls use a separate connection.
     client: Client,
     identity: watch::Sender<Option<BrokerIdentity>>,
-    /// Why the last registration failed.
     failure: Mutex<Option<String>>,
 }
 
 impl Registration {
-    /// Creates the state only. `run` does the registering.
     pub(crate) fn new(config: &FiltersrvConfig, client: Client) -> Self {
         Self {
             broker_addr: config.connect_which_broker.clone(),
@@ -61,7 +56,7 @@ impl Registration {
         }
     }
 
-    /// Sets the address to register. Only the first call has an effect.
+    /// Only the first call has an effect.
     pub(crate) fn set_address(&self, address: String) {
         let _ = self.address.set(address);
     }
@@ -73,7 +68,6 @@ impl Registration {
             .is_some_and(|broker| broker.allows_anonymous)
     }
 
-    /// The address for consumers.
     pub(crate) fn address(&self) -> &str {
         self.address.get().map_or("", String::as_str)
     }
@@ -92,7 +86,6 @@ impl Registration {
         ))
     }
 
-    /// Waits for the first registration.
     pub(crate) async fn wait_until_registered(&self) {
         // `self` owns the sender, so this cannot fail.
         let _ = self.identity.subscribe().wait_for(Option::is_some).await;
@@ -142,13 +135,11 @@ impl Registration {
         self.client.close_all();
     }
 
-    /// Registers. Returns the connection, and the broker's name and id.
     async fn register(&self) -> Result<(Connection, BrokerIdentity), String> {
         let header = RegisterFilterServerRequest {
             filter_server_addr: self.address(),
         };
-        // The header field `JUDGES` announces a capability: the broker may send this server messages to evaluate with
-        // the filters that operators have deployed.
+        // `JUDGES` tells the broker that it may have this server run deployed filters.
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
         let failed = |error: CallError| error.to_string();
@@ -216,7 +207,7 @@ impl Registration {
     }
 }
 
-/// Waits until the connection has ended. Never returns if there is none.
+/// Never returns if there is no connection.
 async fn closed(connection: Option<&Connection>) {
     match connection {
         Some(connection) => connection.closed().await,
@@ -224,7 +215,6 @@ async fn closed(connection: Option<&Connection>) {
     }
 }
 
-/// The account that signs requests to the broker, if one is configured.
 pub(crate) fn signer(config: &FiltersrvConfig) -> Option<Arc<dyn RequestSigner>> {
     let (access_key, secret_key) = (config.access_key.as_ref()?, config.secret_key.as_ref()?);
     Some(Arc::new(Credentials::new(access_key, secret_key)))

@@ -1,7 +1,5 @@
-//! The filter server's repository mode. Consumers upload no code; they only register a filter's name (in RocketMQ, a
-//! Java *class* name) for a `FilterKey`, which is a group and topic. The WebAssembly modules are fetched over HTTP from
-//! a configured URL, so that only the repository's owner decides what runs here. A new name is fetched at once, and all
-//! names are polled with conditional requests.
+//! Repository mode: modules are fetched from a configured URL, so that only the repository's owner decides what runs
+//! here. A new name is fetched at once, and all names are polled with conditional requests.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -23,7 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one module.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Fetches modules.
 pub(crate) struct Repository {
     url: String,
     verifies_hashes: bool,
@@ -39,7 +36,6 @@ struct CacheValidators {
     modified: Option<String>,
 }
 
-/// An answer of the repository.
 enum Fetched {
     NotModified,
     Module(Bytes, CacheValidators),
@@ -80,7 +76,6 @@ impl Repository {
         })
     }
 
-    /// Fetches modules until the server stops.
     pub(crate) async fn run(self: Arc<Self>, state: Arc<State>) {
         let mut validators: HashMap<Arc<str>, CacheValidators> = HashMap::new();
         loop {
@@ -117,8 +112,7 @@ impl Repository {
         }
     }
 
-    /// Fetches and compiles a module, and installs it for `keys`. Returns its new validators, or `None` if it is
-    /// unchanged.
+    /// Returns the module's new validators, or `None` if it is unchanged.
     async fn fetch_and_install(
         self: &Arc<Self>,
         state: &State,
@@ -245,7 +239,6 @@ impl Repository {
     }
 }
 
-/// Reads the certificates of a PEM file.
 fn certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
     let file_error = |what: String| {
         let key = "filterClassRepertoryTrustCertPath";
@@ -266,8 +259,7 @@ fn certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
     Ok(all)
 }
 
-/// Registers the class name that a group uses, and triggers a fetch if it is new. The error is the text for the
-/// consumer.
+/// Triggers a fetch if the name is new. The error is the text for the consumer.
 pub(crate) fn register_class(state: &State, key: &FilterKey, name: &str) -> Result<(), String> {
     if !is_class_name(name) {
         return Err(format!(

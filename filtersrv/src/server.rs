@@ -1,4 +1,4 @@
-//! Starts and stops a filter server, which runs message filters beside a broker, and spawns its periodic tasks.
+//! Starts and stops a filter server, and spawns its periodic tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,9 +30,7 @@ use crate::repository::Repository;
 use crate::state::State;
 use crate::upload;
 
-/// How often the statistics of filters are logged.
 const STATS_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the ACL file is checked for changes.
 const ACL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for open requests after the server has stopped accepting new ones.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,7 +106,6 @@ impl FilterServer {
             bytes: to_usize(settings.max_pulled_bytes),
         };
         let batch_timeout = Duration::from_millis(settings.filter_batch_timeout);
-        // If consumers may not upload filters, the filters are fetched from an HTTP repository.
         let repository = if settings.client_upload_filter_class_enable {
             None
         } else {
@@ -206,7 +203,6 @@ impl State {
         });
     }
 
-    /// Removes unused filters regularly.
     async fn expire_filters_periodically(&self) {
         let expiry = Duration::from_millis(self.config.filter_expiry);
         let period = (expiry / 4).clamp(Duration::from_millis(25), Duration::from_secs(15));

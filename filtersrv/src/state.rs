@@ -1,8 +1,4 @@
-//! The state shared by the request handlers and background tasks of a filter server, which pulls messages from its
-//! broker for consumers and filters them with WebAssembly modules.
-//!
-//! Consumers normally upload their modules. In *repository mode*, a consumer only registers a name (the "class name" in
-//! RocketMQ's protocol), and the server downloads that module over HTTP.
+//! The state shared by the request handlers and background tasks.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,29 +20,21 @@ use crate::flow::FlowControl;
 use crate::loaded::LoadedFilters;
 use crate::registration::Registration;
 
-/// The state of a filter server.
 pub(crate) struct State {
     pub(crate) config: Arc<FiltersrvConfig>,
     pub(crate) access: Option<Arc<AccessControl>>,
-    /// The WebAssembly runtime, with its cache of compiled filters.
     pub(crate) engine: Engine,
-    /// The queue of the background threads that compile modules.
     pub(crate) compiler: Compiler,
-    /// The filters that consumers have uploaded, or whose names they have given for a download from the repository.
     pub(crate) registry: Mutex<FilterRegistry>,
-    /// The filters that an operator has deployed at the broker, which has sent them to this server.
     pub(crate) deployed: LoadedFilters,
     /// Wakes the pulls that wait for their group's filter to be uploaded.
     pub(crate) uploaded: Notify,
     /// Limits the bytes of all unfinished uploads.
     pub(crate) upload_permits: Arc<Semaphore>,
-    /// Runs filters on batches of messages.
     pub(crate) batches: BatchRunner,
-    /// Counts the pulls in flight and their bytes.
     pub(crate) flow: Arc<FlowControl>,
     /// Sends pulls to the broker.
     pub(crate) client: Client,
-    /// This server's registration with its broker.
     pub(crate) registration: Arc<Registration>,
     /// In repository mode: wakes the download task when a consumer registers a new class name.
     pub(crate) class_registered: Notify,
@@ -55,12 +43,10 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// In repository mode: whether the filter for `key` still has to be downloaded.
     pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.registry.lock().lacks_filter(key)
     }
 
-    /// The statistics of all filters.
     pub(crate) fn statistics(&self) -> FilterServerStats {
         let mut filters = self.registry.lock().list();
         // Each filter comes with the number of consumers that have uploaded it. A deployed filter has none.

@@ -1,9 +1,7 @@
-//! The statistics of one message filter: how many messages it has kept, dropped or failed on, and its time per message.
-//! They are updated once for each batch, and reported on request and in the log.
+//! The statistics of one filter. They are updated once for each batch, and reported on request and in the log.
 
 use hdrhistogram::Histogram;
 
-/// How many messages of one batch the filter has kept, dropped or failed on.
 #[derive(Debug, Default)]
 pub(crate) struct BatchCounts {
     pub(crate) kept: u64,
@@ -11,14 +9,12 @@ pub(crate) struct BatchCounts {
     pub(crate) failed: u64,
     /// The number of consecutive failures at the end of the batch.
     pub(crate) trailing_failures: u64,
-    /// The last error.
     pub(crate) error: Option<String>,
     /// Time for each message, ns.
     pub(crate) nanos: Vec<u64>,
 }
 
 impl BatchCounts {
-    /// The number of messages that the filter has evaluated.
     pub(crate) fn received(&self) -> u64 {
         self.kept + self.dropped + self.failed
     }
@@ -53,7 +49,6 @@ impl Default for Statistics {
 }
 
 impl Statistics {
-    /// Adds the statistics of a batch.
     pub(crate) fn add(&mut self, counts: BatchCounts) {
         self.kept += counts.kept;
         self.dropped += counts.dropped;
@@ -72,7 +67,6 @@ impl Statistics {
         }
     }
 
-    /// The number of processed messages.
     pub(crate) fn received(&self) -> u64 {
         self.kept + self.dropped + self.failed
     }

@@ -1,6 +1,4 @@
-//! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its WebAssembly filter to the filter server:
-//! validates, compiles and installs the module. The filter's name is its "class name", since RocketMQ's filters are
-//! Java classes. In repository mode, the consumer only names a module, which the server fetches over HTTP.
+//! Handles `REGISTER_MESSAGE_FILTER_CLASS`, with which a consumer uploads its filter, or in repository mode names it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +18,6 @@ use crate::filter_registry::UploadInfo;
 use crate::repository::register_class;
 use crate::state::State;
 
-/// Maximum length of the error text in an answer.
 const MAX_REMARK_CHARS: usize = 500;
 /// Limit of a class name, topic or group in bytes.
 const MAX_NAME_BYTES: usize = 255;
@@ -41,7 +38,6 @@ struct Upload {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Validates an upload request, and spawns the task that compiles and answers it.
 pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answers<'_>) {
     let id = command.id();
     if !state.config.allow_filter_uploads {
@@ -141,7 +137,6 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if is_already_installed {
-        // Wake the pulls that wait for this filter.
         state.uploaded.notify_waiters();
         return respond_success(responder);
     }
@@ -189,7 +184,7 @@ pub(crate) async fn hash_of(body: &Bytes) -> FilterHash {
     }
 }
 
-/// Waits until the upload is compiled, and installs the filter. The error is the text for the consumer.
+/// The error is the text for the consumer.
 async fn install_when_compiled(
     state: &State,
     upload: &Upload,

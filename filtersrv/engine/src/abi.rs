@@ -1,14 +1,11 @@
-//! Version 1 of the ABI between the filter server (the host) and WebAssembly message filters (the guests): export and
-//! import names, error codes, and selectors, which tell the host functions `text` and `number` what to return.
+//! Version 1 of the ABI between host and guest: export and import names, error codes, and selectors, which tell the
+//! host functions `text` and `number` what to return.
 //!
 //! The host calls the guest's export `filter` once for each message, without arguments. The guest fetches what it needs
 //! of that message by calling host functions, which copy it into the guest's memory.
 //!
 //! Selectors and imports may be added within ABI 1, since a server refuses a module with an unknown import and names
 //! that import. Changing a meaning needs a new `MARKER`.
-//!
-//! A "deployed" filter is one that an operator has uploaded and attached to a topic and a consumer group, as opposed to
-//! one that a consumer supplies when it subscribes.
 
 use std::ops::Range;
 
@@ -53,8 +50,8 @@ pub const FUNCTIONS: [(&str, usize, bool); 9] = [
     ("log", 3, false),
 ];
 
-/// Host functions, listed as in [`FUNCTIONS`], that read the parameters which an operator has set for a deployed
-/// filter. They work like `property`, `property_i64` and `property_f64`.
+/// Host functions, listed as in [`FUNCTIONS`], that read a deployed filter's parameters. They work like `property`,
+/// `property_i64` and `property_f64`.
 const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter", 4, true),
     ("parameter_i64", 3, true),
@@ -97,7 +94,6 @@ pub(crate) fn reads_body(import: &str) -> bool {
     matches!(import, "body" | "number")
 }
 
-/// Lists all imports that a filter may have, for error messages.
 pub(crate) fn allowed_imports_text() -> String {
     let list = |functions: &[(&str, usize, bool)]| {
         Vec::from_iter(functions.iter().map(|(name, ..)| format!("{HOST}.{name}"))).join(", ")
@@ -117,7 +113,7 @@ pub const BAD_POINTER: i32 = -2;
 pub const NOT_A_NUMBER: i32 = -3;
 /// The selector is unknown.
 pub const UNKNOWN_SELECTOR: i32 = -4;
-/// The compressed body is corrupt, or too large when decompressed.
+/// The compressed body is damaged, or too large when decompressed.
 pub const BODY_NOT_DECODABLE: i32 = -5;
 
 /// Selectors of `text`.

@@ -1,9 +1,8 @@
-//! Limits the number and the total linear memory of all WebAssembly filter instances of one engine.
+//! Limits the number and the total linear memory of all instances of one engine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Shared counters with their limits.
 #[derive(Debug)]
 pub(crate) struct Budget {
     instances: AtomicUsize,
@@ -51,7 +50,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Reserves one instance, without memory yet. Returns `None` at the instance limit.
+    /// Reserves one instance, without memory yet. `None` at the instance limit.
     pub(crate) fn acquire(budget: &Arc<Budget>) -> Option<Self> {
         try_add(&budget.instances, 1, budget.max_instances).then(|| Self {
             budget: budget.clone(),
@@ -59,7 +58,7 @@ impl Reservation {
         })
     }
 
-    /// Reserves `bytes` for this instance's memory. Returns `false` if all instances together would exceed the limit.
+    /// Returns `false` if all instances together would exceed the limit.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let additional = bytes.saturating_sub(self.memory);
         let reserved = try_add(&self.budget.memory, additional, self.budget.max_memory);
@@ -69,14 +68,12 @@ impl Reservation {
         reserved
     }
 
-    /// Releases the reserved memory beyond `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let released = self.memory.saturating_sub(bytes);
         self.budget.memory.fetch_sub(released, Ordering::Relaxed);
         self.memory -= released;
     }
 
-    /// Bytes of this instance's memory.
     pub(crate) fn memory(&self) -> usize {
         self.memory
     }

@@ -1,4 +1,4 @@
-//! Older public functions of the WebAssembly filter engine, kept for backward compatibility.
+//! Public functions that are kept for backward compatibility.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The reasons why the engine refuses an uploaded WebAssembly filter module.
+//! The reasons why the engine refuses an upload.
 
 use crate::abi;
 

@@ -1,4 +1,4 @@
-//! The size, memory and time limits of the engine that runs WebAssembly message filters.
+//! The engine's limits of size, memory and time.
 
 use std::time::Duration;
 

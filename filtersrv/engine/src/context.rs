@@ -1,5 +1,4 @@
-//! The subscription details that a WebAssembly message filter can read, and the errors of starting and running a filter
-//! instance.
+//! What a filter can read of its subscription, and the errors of starting and running an instance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub enum InstanceError {
 /// replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The filter (the WebAssembly guest) returned this error code.
+    /// The filter returned this error code.
     #[error("the filter answered {}", describe_code(*.0))]
     Guest(i32),
     /// The filter exceeded this time limit while starting or while processing a message.

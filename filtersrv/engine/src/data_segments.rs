@@ -3,7 +3,6 @@
 
 use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
 
-/// Modules with fewer segments are left unchanged.
 const MIN_SEGMENTS: u32 = 100;
 const DATA_SECTION_ID: u8 = 11;
 /// The start of a data section: one segment, active, at `i32.const 0`.
@@ -31,8 +30,7 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
                 return Some(merged);
             }
             other => {
-                // Track where the next section's header starts. The parser's ranges exclude headers, so use the end of
-                // this section.
+                // The parser's ranges exclude headers, so the next section's header starts at the end of this section.
                 section_start = other
                     .as_section()
                     .map_or(section_start, |(_, range)| range.end)

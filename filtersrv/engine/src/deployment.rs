@@ -1,6 +1,4 @@
-//! The state shared by all instances of a deployed filter: its parameters and its latest log lines. A deployed filter
-//! is a WebAssembly module that an operator has attached to a consumer group, as opposed to one that a consumer
-//! uploads.
+//! The state shared by all instances of a deployed filter: its parameters and its latest log lines.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -128,7 +128,6 @@ impl Signatures {
                     .and_then(|position| labels.get(position))
                     .map_or(0, |label| label.values)
             };
-            // Each instruction costs one unit, plus the extra cost that its arm returns.
             effort += 1 + match operator? {
                 Operator::LocalGet { .. }
                 | Operator::LocalSet { .. }

@@ -1,5 +1,4 @@
-//! `Engine`: validates and compiles uploaded WebAssembly message filters with wasmtime, caches them by the hash of the
-//! upload, and holds the limits that all filters share.
+//! Validates and compiles uploads with wasmtime, and caches the results by the hash of the upload.
 
 use std::fmt;
 use std::sync::{Arc, Weak};

@@ -1,5 +1,5 @@
-//! Formats the errors that a WebAssembly message filter reports: a negative return value, and optionally a text. The
-//! text is untrusted, so it is sanitized before it is attached to the engine's error.
+//! Formats the errors that a filter reports: a negative return value, and optionally a text. The text is untrusted, so
+//! it is sanitized before it is attached to the engine's error.
 
 use std::fmt;
 
@@ -30,9 +30,6 @@ impl<E: fmt::Display> fmt::Display for Explained<E> {
 }
 
 /// Describes a filter's negative return value, as part of a sentence about the filter ("its own error 7").
-///
-/// A filter returns `NO_CODE` for an error without a code, and `NO_CODE - n` for its author's error code `n`. Any other
-/// value is shown as it is.
 pub(crate) fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),

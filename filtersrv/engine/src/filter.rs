@@ -1,5 +1,4 @@
-//! `Filter`, a compiled WebAssembly message filter; the hash that identifies it; and the engine state that all filters
-//! share.
+//! A compiled filter, the hash that identifies it, and the engine state that all filters share.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,8 +13,7 @@ use crate::config::EngineConfig;
 use crate::host::{Host, LogLimit};
 use crate::ticker::Ticker;
 
-/// SHA-256 of an *upload*: a filter module's bytes as submitted, whether binary, text or base64. Displayed in
-/// hexadecimal.
+/// SHA-256 of a filter module's bytes as submitted, whether binary, text or base64. Displayed in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FilterHash(pub [u8; 32]);
 
@@ -38,17 +36,13 @@ impl fmt::Debug for FilterHash {
     }
 }
 
-/// The state that all filters of one engine share.
 pub(crate) struct EngineState {
     pub(crate) config: EngineConfig,
     pub(crate) wasm: wasmtime::Engine,
-    /// Provides the functions that filters import. `Host` is the host-side data of one instance.
     pub(crate) linker: Linker<Host>,
-    /// The thread that advances wasmtime's epoch, to interrupt filters that exceed their time limit.
     pub(crate) ticker: Arc<Ticker>,
-    /// Limits the number and the total memory of filter instances.
     pub(crate) budget: Arc<Budget>,
-    /// The cache of compiled filters. An entry is usable only while its filter is in use.
+    /// An entry is usable only while its filter is in use.
     pub(crate) filters: Mutex<HashMap<FilterHash, Weak<Filter>>>,
 }
 
@@ -56,7 +50,6 @@ pub(crate) struct EngineState {
 pub struct Filter {
     pub(crate) hash: FilterHash,
     pub(crate) size: usize,
-    /// The module with its imports resolved, ready to be instantiated.
     pub(crate) instance_pre: InstancePre<Host>,
     /// The rate limit for the log lines of all instances of this filter.
     pub(crate) log_limit: Arc<LogLimit>,

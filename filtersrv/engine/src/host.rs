@@ -1,8 +1,5 @@
-//! The host functions that a WebAssembly filter (the guest) imports to read the current message, and the host's state
-//! for each instance. All guest pointers are bounds-checked. Only `abort` traps, and no guest argument controls how
-//! much the host allocates.
-//!
-//! A filter is either *deployed* by an operator, who attaches it to a group and topic, or uploaded by a consumer.
+//! The host functions that a guest imports to read the current message, and the host's state for each instance. All
+//! guest pointers are bounds-checked. Only `abort` traps, and no guest argument controls how much the host allocates.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -58,10 +55,9 @@ impl LogLimit {
     }
 }
 
-/// The data that belongs to one instance.
 pub(crate) struct Host {
     pub(crate) context: FilterContext,
-    /// The parameters and log buffer of a filter that an operator has deployed. `None` for a consumer's upload.
+    /// `None` for a consumer's upload.
     pub(crate) deployment: Option<Arc<Deployment>>,
     message: Option<MessageView<Bytes>>,
     /// How many bytes of the body the filter has copied, capped at the body's length.
@@ -69,7 +65,6 @@ pub(crate) struct Host {
     /// True for the engine's default time limit, which grows with `body_bytes_read`. False for a fixed limit that the
     /// caller has set.
     pub(crate) time_limit_scales: bool,
-    /// The text of a panic.
     pub(crate) panic_text: Option<String>,
     /// The text of the error that the current call returns.
     pub(crate) error_text: Option<String>,
@@ -124,7 +119,7 @@ impl Host {
         (self.limits.memory_multiplier, self.limits.refused_by) = (1, None);
     }
 
-    /// Records that the filter has copied `bytes` more of a body of `length` bytes, and raises its limits accordingly.
+    /// Raises the limits after the filter has copied `bytes` more of a body of `length` bytes.
     fn record_body_read(&mut self, bytes: usize, length: usize) {
         self.body_bytes_read = (self.body_bytes_read + bytes).min(length);
         self.limits.memory_multiplier = 1 + self.body_bytes_read / BODY_BYTES_PER_MEMORY_STEP;
@@ -158,7 +153,6 @@ impl Host {
         self.decompressed_body = None;
     }
 
-    /// The text of the message's properties, and its index.
     fn properties(&mut self) -> Option<(&[u8], &mut PropertyIndex)> {
         let text = self.message.as_ref()?.properties().as_bytes();
         Some((text, &mut self.properties))
@@ -179,7 +173,6 @@ impl Host {
             .as_deref()
     }
 
-    /// The host function `number`: the numeric field of the message that `selector` names, or an ABI error code.
     fn number(&mut self, selector: i32) -> Result<i64, i32> {
         use abi::number as n;
         if selector == n::BODY_LEN {
@@ -207,7 +200,6 @@ impl Host {
     }
 }
 
-/// A limit that can keep a filter's memory from growing.
 #[derive(Clone, Copy)]
 pub(crate) enum MemoryLimit {
     Instance,
@@ -215,7 +207,6 @@ pub(crate) enum MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// The error text, which names the configuration key to raise.
     pub(crate) fn refusal_text(self) -> &'static str {
         match self {
             Self::Instance => "it was refused more memory (maxFilterMemory)",
@@ -224,9 +215,7 @@ impl MemoryLimit {
     }
 }
 
-/// Limits for the growth of one instance.
 pub(crate) struct Limits {
-    /// This instance's part of the memory budget that all instances share.
     pub(crate) reservation: Reservation,
     /// Set when the budget granted memory but allocating it failed.
     pub(crate) grow_failed: bool,
@@ -271,7 +260,6 @@ impl ResourceLimiter for Limits {
     }
 }
 
-/// `length` bytes of the guest's memory, starting at `at`.
 pub(crate) fn guest_slice(memory: &[u8], at: i32, length: i32) -> Option<&[u8]> {
     let (at, length) = (at as u32 as usize, usize::try_from(length).ok()?);
     memory.get(at..at.checked_add(length)?)
@@ -304,7 +292,6 @@ fn write_number(memory: &mut [u8], out: i32, value: [u8; 8]) -> i32 {
 
 pub(crate) type Guest<'c> = Caller<'c, Host>;
 
-/// Borrows the guest's memory and the host's data at the same time.
 pub(crate) fn memory_and_host<'c>(
     caller: &'c mut Guest<'_>,
 ) -> Option<(&'c mut [u8], &'c mut Host)> {
@@ -344,7 +331,7 @@ fn parameter<'h>(
     deployment.parameter(name).ok_or(abi::ABSENT)
 }
 
-/// Looks up a named value, parses it as `T`, and writes it to the guest address `out`. Returns 0 or an ABI error code.
+/// Returns 0 or an ABI error code.
 fn lookup_number<T: std::str::FromStr>(
     memory: &mut [u8],
     host: &mut Host,
@@ -363,8 +350,6 @@ fn lookup_number<T: std::str::FromStr>(
     }
 }
 
-/// The host function `text`: copies the text that `selector` names to the guest. Returns its full length or an ABI
-/// error code.
 fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i32) -> i32 {
     use abi::text as t;
     let context = &host.context;
@@ -415,8 +400,6 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
     })
 }
 
-/// The host function `body`: copies the body from byte `from` to the guest. Returns the number of bytes copied or an
-/// ABI error code.
 fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) -> i32 {
     let Some(out) = guest_slice_mut(memory, out, length) else {
         return abi::BAD_POINTER;
@@ -437,7 +420,6 @@ fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) ->
     copied as i32
 }
 
-/// The host function `log`. Two special levels pass the text of the filter's error or panic to the host.
 fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::ERROR_TEXT {
         host.error_text = (!bytes.is_empty()).then(|| sanitize_line(bytes));
@@ -446,7 +428,6 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::PANIC_TEXT {
         host.panic_text = Some(sanitize_line(bytes));
     }
-    // In a test run, an observer collects the lines instead of the server's log.
     if let Some(deployment) = &host.deployment
         && let Some(observer) = &deployment.observer
     {
@@ -492,7 +473,6 @@ fn abort(memory: &[u8], message: i32, file: i32, line: i32, column: i32) -> Fail
     Failure::Aborted(format!("{text} ({file}:{line}:{column})"))
 }
 
-/// Defines the three functions that read a named value: as text, as `i64`, and as `f64`.
 fn link_lookup(linker: &mut Linker<Host>, function: &str, lookup: Lookup) -> wasmtime::Result<()> {
     linker.func_wrap(
         abi::HOST,
@@ -527,7 +507,6 @@ fn link_lookup(linker: &mut Linker<Host>, function: &str, lookup: Lookup) -> was
     Ok(())
 }
 
-/// Defines the functions that a filter may import.
 pub(crate) fn link(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
     let host = abi::HOST;
     link_lookup(linker, "property", property)?;

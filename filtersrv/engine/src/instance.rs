@@ -1,6 +1,5 @@
-//! Creates a sandboxed instance of a compiled WebAssembly filter, runs messages through it under time and memory
-//! limits, and turns traps into `Failure`s. A filter that an operator has attached to a consumer group has a
-//! `Deployment`, with its parameters and log lines; one that a consumer has uploaded has none.
+//! Creates a sandboxed instance of a compiled filter, runs messages through it under time and memory limits, and turns
+//! traps into `Failure`s.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -50,8 +49,7 @@ impl Instance {
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
-        // Wasmtime calls this when the granted epochs (ticks of 1 ms) have passed. Grant more unless the CPU time is
-        // used up.
+        // Wasmtime calls this when the granted ticks have passed.
         store.epoch_deadline_callback(|mut store| {
             let more_ticks = store.data_mut().time.check();
             Ok(more_ticks.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
@@ -192,7 +190,6 @@ impl<'i> Batch<'i> {
         self.run(message)
     }
 
-    /// Attaches the error text that the filter has logged, if any, to the failure of the last message.
     pub(crate) fn explain(&mut self, error: Failure) -> Explained<Failure> {
         let text = take_error_text(&error, self.instance.store.data_mut());
         Explained { error, text }
@@ -204,7 +201,7 @@ impl<'i> Batch<'i> {
     }
 }
 
-/// Runs the start function, `_initialize` and `init`. Returns the export `filter`.
+/// Returns the export `filter`.
 fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<TypedFunc<(), i32>> {
     let instance = compiled.instance_pre.instantiate(&mut *store)?;
     store.data_mut().memory = instance.get_memory(&mut *store, abi::MEMORY);
@@ -232,14 +229,13 @@ fn release_unallocated_memory(store: &mut Store<Host>) {
     }
 }
 
-/// Takes the error text that the filter has logged. It applies only to an error that the filter returned, not to a
-/// later trap or timeout.
+/// The error text that the filter has logged applies only to an error that the filter returned, not to a later trap or
+/// timeout.
 fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
     host.error_text
         .take_if(|_| matches!(failure, Failure::Guest(_)))
 }
 
-/// Converts wasmtime's error. Adds the filter's panic text, and the memory limit that it ran into, if there are any.
 fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();

@@ -1,5 +1,4 @@
-//! Not for users: the functions of the WebAssembly filter engine that the filter server and `mqadmin` need. They may
-//! change in any release.
+//! Not for users: what the filter server and `mqadmin` need. They may change in any release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,9 +37,7 @@ pub fn reads_bodies(filter: &Filter) -> bool {
     imports.any(|import| abi::reads_body(import.name()))
 }
 
-/// Creates a runnable instance of the filter, like [`Filter::instantiate_in`]. An error also carries the message that
-/// the filter gave for it. `deployment` holds the parameters and log buffer of a filter that an operator has attached
-/// to a group.
+/// Like [`Filter::instantiate_in`], but an error also carries the message that the filter gave for it.
 pub fn instantiate(
     filter: &Arc<Filter>,
     context: FilterContext,

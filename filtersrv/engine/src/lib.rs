@@ -1,15 +1,12 @@
 //! Message filters as WebAssembly modules: which modules are accepted, how they are compiled, and how they process
 //! messages within limits of time and memory. Uses neither network nor files.
 //!
-//! The modules, in reading order:
-//! - Compiling: `engine` compiles an upload into a `filter`, or fails with a `compile_error`. Before that, `module`
-//!   validates it, `effort` bounds the compile cost, and `data_segments` merges its data segments.
-//! - The interface to filters: `abi` defines it, and `host` and `wasi` implement it. `context` (the subscription),
-//!   `deployment` (an operator's parameters) and `property_index` (message properties) hold what a filter can read.
-//! - Running: `instance` has `Instance`, a filter in its sandbox, and `Batch`, which runs messages through it.
-//! - Limits: `config` sets them, `budget` limits instances and memory, and `time_limit` and `ticker` limit time.
-//! - A filter's output: `printed` (stdout and stderr), `explained` (error texts) and `observer` (test runs).
-//! - `internal` serves mini-MQ's own programs, and `compat` keeps older public functions.
+//! An *upload* is a module's bytes as submitted, whether binary, text or base64. An *instance* is a running copy of a
+//! module: it is the *guest*, and this engine is its *host*. A *deployed* filter is one that an operator has attached
+//! to a topic and a consumer group, as opposed to one that a consumer uploads. Only a deployed filter has parameters.
+//!
+//! Start reading with `abi`, which defines the interface to filters. `engine` compiles an upload, `instance` runs
+//! messages through it, and `host` implements what it imports.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -1,5 +1,4 @@
-//! Validates an uploaded WebAssembly filter before it is compiled. Converts it from text or base64 to binary, then
-//! checks its features, size limits, imports and exports. An error names the first problem.
+//! Validates an upload before it is compiled. An error names the first problem.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -64,7 +63,6 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 const WASM_MAGIC: &[u8] = b"\0asm";
 
-/// The binary form of an upload.
 pub(crate) fn to_binary<'u>(
     upload: &'u [u8],
     config: &EngineConfig,
@@ -110,7 +108,6 @@ pub(crate) fn to_binary<'u>(
     Ok(Cow::Owned(binary))
 }
 
-/// Checks a module in binary form.
 pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), CompileError> {
     if Parser::is_component(module) {
         return Err(CompileError::Component);
@@ -125,7 +122,6 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
         return Err(refused_feature_error(module).unwrap_or_else(|| invalid(&error)));
     }
     limits_checked?;
-    // Reject a module that would take too long to compile.
     effort::check(module, config)?;
     check_interface(module)
 }
@@ -202,9 +198,7 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
     Ok(())
 }
 
-/// Checks imports and exports of a valid module.
 fn check_interface(module: &[u8]) -> Result<(), CompileError> {
-    // First collect the types, the type index of each function, and the exports. Imports are checked on the way.
     let mut types: Vec<Option<FuncType>> = Vec::new();
     let mut function_type_indexes: Vec<u32> = Vec::new();
     let mut imports_wasi = false;
@@ -243,7 +237,6 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
             _ => {}
         }
     }
-    // Then check that the exports of the filter ABI exist and have the right signatures.
     let exported_signature = |name: &str| {
         let (_, _, index) = exports
             .iter()

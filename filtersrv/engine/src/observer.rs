@@ -1,5 +1,5 @@
-//! Records what a WebAssembly filter logs and which parameters it reads during a test run, so that `mqadmin` can show
-//! both to the filter's author.
+//! Records what a filter logs and which parameters it reads during a test run, so that `mqadmin` can show both to the
+//! filter's author.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Buffers what a WebAssembly message filter writes to standard output and standard error, so that it can be logged
-//! line by line. Buffering is needed because the filter's language runtime may write one line in many pieces.
+//! Buffers what a filter writes to standard output and standard error, so that it can be logged line by line. The
+//! filter's language runtime may write one line in many pieces.
 
 use crate::abi;
 
@@ -13,8 +13,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The log level, as defined by the ABI between host and filter, for a line written to this stream. The special
-    /// level `PANIC_TEXT` makes the host report the line as the cause if the filter then traps.
+    /// The level `PANIC_TEXT` makes the host report the line as the cause if the filter then traps.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Stdout => abi::INFO,
@@ -33,13 +32,12 @@ pub(crate) struct LineBuffers([Vec<u8>; 2]);
 impl LineBuffers {
     pub(crate) fn append(&mut self, stream: Stream, bytes: &[u8]) {
         let line = &mut self.0[stream as usize];
-        // `MAX_TEXT` is the maximum length of a logged line. Keep one byte more, so that the logging code can tell that
-        // the line was too long and mark it as truncated.
+        // Keep one byte more than `MAX_TEXT`, so that the logging code can tell that the line was too long and mark it
+        // as truncated.
         let room = abi::MAX_TEXT + 1 - line.len();
         line.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
     }
 
-    /// Removes and returns the buffered line, or `None` if it is empty.
     pub(crate) fn take_line(&mut self, stream: Stream) -> Option<Vec<u8>> {
         let line = &mut self.0[stream as usize];
         (!line.is_empty()).then(|| std::mem::take(line))

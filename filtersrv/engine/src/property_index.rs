@@ -17,7 +17,6 @@ fn slice_of(text: &[u8], (begin, end): (u32, u32)) -> Option<&[u8]> {
     text.get(begin as usize..end as usize)
 }
 
-/// The index of the current message's properties.
 #[derive(Debug, Default)]
 pub(crate) struct PropertyIndex {
     spans: Vec<PropertySpan>,
@@ -46,12 +45,11 @@ impl PropertyIndex {
         self.spans(text).len()
     }
 
-    /// The name of the property at `index`.
     pub(crate) fn name<'t>(&mut self, text: &'t [u8], index: usize) -> Option<&'t [u8]> {
         slice_of(text, self.spans(text).get(index)?.name)
     }
 
-    /// The value of a property. If there are several with this name, the last one counts.
+    /// If several properties have this name, the last one counts.
     pub(crate) fn value<'t>(&mut self, text: &'t [u8], name: &[u8]) -> Option<&'t [u8]> {
         let found = self
             .spans(text)
@@ -67,7 +65,6 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     spans.clear();
     let mut begin = 0;
     let mut name_end = None;
-    // Records one pair, unless its name or its value is empty.
     let mut finish_pair = |begin: u32, name_end: Option<u32>, end: u32| {
         if let Some(name_end) = name_end
             && begin < name_end

@@ -1,5 +1,5 @@
-//! A thread that increments wasmtime's epoch every millisecond while any WebAssembly filter runs, and is parked
-//! otherwise. Epoch deadlines are how a filter that exceeds its time limit is interrupted.
+//! A thread that increments wasmtime's epoch every millisecond while any filter runs, and is parked otherwise. Epoch
+//! deadlines are how a filter that exceeds its time limit is interrupted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -26,7 +26,7 @@ pub(crate) struct Ticker {
 }
 
 impl Ticker {
-    /// Starts the thread. `tick` must increase the epoch.
+    /// `tick` must increase the epoch.
     pub(crate) fn start(mut tick: impl FnMut() + Send + 'static) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             active_guards: AtomicUsize::new(0),
@@ -58,7 +58,6 @@ impl Ticker {
         })
     }
 
-    /// Keeps the thread ticking until the returned guard is dropped.
     pub(crate) fn keep_ticking(self: &Arc<Self>) -> TickerGuard {
         if self.shared.active_guards.fetch_add(1, Ordering::AcqRel) == 0 {
             self.thread.unpark();

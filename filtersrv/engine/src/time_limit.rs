@@ -1,9 +1,9 @@
-//! Enforces the time limit of a WebAssembly filter. Only the filter's own CPU time counts, so that a busy machine does
-//! not make it fail.
+//! Enforces the time limit of a filter. Only the filter's own CPU time counts, so that a busy machine does not make it
+//! fail.
 //!
-//! A filter is called once per message. Wasmtime interrupts a call after a given number of ticks (its "epochs", 1 ms of
-//! wall-clock time each). Only then is the thread's CPU time read; if the call has time left, it is granted more ticks.
-//! A call that finishes before its first interruption never reads the clock.
+//! Wasmtime interrupts a call after a given number of ticks (its "epochs", 1 ms of wall-clock time each). Only then is
+//! the thread's CPU time read; if the call has time left, it is granted more ticks. A call that finishes before its
+//! first interruption never reads the clock.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,6 @@ pub(crate) struct TimeLimit {
 }
 
 impl TimeLimit {
-    /// Starts to measure.
     pub(crate) fn begin(limit: Duration) -> Self {
         Self {
             limit,
@@ -52,14 +51,13 @@ impl TimeLimit {
         }
     }
 
-    /// Starts a call. Returns the number of ticks after which `check` must be called.
+    /// Returns the number of ticks after which `check` must be called.
     pub(crate) fn begin_call(&mut self) -> u64 {
         (self.min_call_duration, self.multiplier) = (self.limit, 1);
         self.cpu_at_first_check = None;
         self.limit_ticks
     }
 
-    /// The limit of the current call.
     pub(crate) fn allowed(&self) -> Duration {
         self.limit.saturating_mul(self.multiplier)
     }

@@ -7,7 +7,6 @@ use wasmtime::{FuncType, Linker, Val, ValType};
 use crate::host::{Guest, Host, guest_slice, guest_slice_mut, memory_and_host, write_to_guest};
 use crate::printed::Stream;
 
-/// Module name of the imports.
 pub(crate) const MODULE: &str = "wasi_snapshot_preview1";
 /// The only function that returns no error number.
 pub(crate) const EXIT: &str = "proc_exit";
@@ -51,7 +50,6 @@ const FIXED_TIME_NANOS: u64 = 1_000_000_000;
 const MAX_BUFFERS: i32 = 64;
 const MAX_WRITE: usize = 16 << 10;
 
-/// The bits of each parameter, if WASI has this function.
 pub(crate) fn parameter_bits(function: &str) -> Option<&'static [u8]> {
     let found = FUNCTIONS
         .iter()

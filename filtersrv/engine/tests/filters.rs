@@ -15,7 +15,6 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::engine;
 
-/// A filter whose body is `code`, with memory and the imports named.
 fn module(imports: &[(&str, &str)], code: &str) -> String {
     let imports: String = imports
         .iter()
@@ -294,8 +293,8 @@ fn engine_refuses(upload: &[u8]) -> bool {
     ENGINE.with(|engine| engine.compile(upload).is_err())
 }
 
-/// A module that answers what the host function called with these arguments answers, and keeps
-/// what it wrote at 64 for the next look: it is compared with `expected` there.
+/// A module that calls a host function with these arguments. It compares the bytes that the function writes at address
+/// 64 with `expected`.
 fn asks(function: &str, form: &str, arguments: &str, expected: &[u8]) -> String {
     let hex: String = expected.iter().map(|b| format!("\\{b:02x}")).collect();
     format!(

@@ -12,12 +12,10 @@ const MEMORY: &str = "(memory (export \"memory\") 1)";
 const MARKER: &str = "(func (export \"minimq_filter_abi_1\"))";
 const FILTER: &str = "(func (export \"filter\") (result i32) i32.const 1)";
 
-/// A module with these parts besides memory and marker.
 fn with(parts: &str) -> String {
     format!("(module {MEMORY} {MARKER} {parts})")
 }
 
-/// A module whose filter is this.
 fn filter(code: &str) -> String {
     with(&format!("(func (export \"filter\") (result i32) {code})"))
 }
@@ -47,7 +45,7 @@ fn message() -> MessageView<Bytes> {
     MessageView::parse(record.encode().unwrap()).unwrap()
 }
 
-/// What the filter says of one message, when it is taken at all.
+/// The filter's verdict on one message. The module must be accepted.
 fn verdict(module: &str) -> Result<bool, Failure> {
     verdict_in(&engine(), module)
 }

@@ -32,7 +32,6 @@ fn checked(code: i32) -> Result<usize, Error> {
     usize::try_from(code).map_err(|_| Error::from_code(code))
 }
 
-/// Calls `ask` with a small buffer, and again with a larger one if the text is longer.
 fn read_text(ask: impl Fn(*mut u8, usize) -> i32) -> Result<String, Error> {
     let mut bytes: Vec<u8> = alloc::vec![0; 128];
     let mut length = checked(ask(bytes.as_mut_ptr(), bytes.len()))?;

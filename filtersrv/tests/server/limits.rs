@@ -12,7 +12,6 @@ use tokio::io::AsyncWriteExt;
 use crate::pulls::{record_of, records};
 use crate::support::*;
 
-/// A filter that is slow for each message.
 fn slow() -> String {
     module(
         "(local $i i32) (loop (local.set $i (i32.add (local.get $i) (i32.const 1)))

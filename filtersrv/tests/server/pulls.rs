@@ -16,12 +16,10 @@ use parking_lot::Mutex;
 
 use crate::support::*;
 
-/// A record with a sequence id, as a broker answers it.
 fn record(n: u32) -> Vec<u8> {
     record_of(n, b"body")
 }
 
-/// As [`record`], with a body.
 pub(crate) fn record_of(n: u32, body: &[u8]) -> Vec<u8> {
     let mut properties = PropertiesBuf::new();
     properties.push("SequenceId", &n.to_string());

@@ -30,7 +30,6 @@ fn recorded(code: &str) -> Vec<(String, Command)> {
     all
 }
 
-/// Sends a request as it is and reads its answer.
 fn exchange(stream: &mut TcpStream, command: &Command) -> Command {
     let mut bytes = BytesMut::new();
     command.encode(&mut bytes);

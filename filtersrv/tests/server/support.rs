@@ -38,7 +38,7 @@ pub(crate) fn client() -> Client {
     Client::new(ClientConfig::default()).unwrap()
 }
 
-/// A broker on a folder; port 0 takes a free one.
+/// Port 0 takes a free one.
 pub(crate) async fn broker(folder: &Path, port: u16, sets: &[String]) -> LocalBroker {
     let keys = Keys::broker(folder).set("mappedFileSizeCommitLog", 4 << 20);
     LocalBroker::start(keys.set("listenPort", port).with(sets)).await
@@ -60,7 +60,6 @@ pub(crate) async fn filter_server(broker: &str, sets: &[&str]) -> Running {
     running
 }
 
-/// Broker, filter server and their folder.
 pub(crate) struct Setting {
     pub(crate) folder: minimq_common::temporary::TemporaryFolder,
     pub(crate) broker: Option<LocalBroker>,
@@ -142,7 +141,6 @@ pub(crate) async fn send(
     assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
 }
 
-/// The result of a pull.
 #[derive(Debug)]
 pub(crate) struct Pulled {
     pub(crate) code: i32,
@@ -397,7 +395,6 @@ impl FakeBroker {
     }
 }
 
-/// An answer to a pull.
 pub(crate) fn answer(code: i32, next: i64, body: impl Into<Bytes>) -> Command {
     let header = PullMessageResponse {
         suggest_which_broker_id: 1,
