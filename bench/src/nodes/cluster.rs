@@ -158,7 +158,6 @@ impl Cluster {
             .context("the master is none of the nodes")
     }
 
-    /// The options of a load on the present master.
     pub(super) fn load_options(&self, seconds: Duration) -> anyhow::Result<CommonOptions> {
         Ok(CommonOptions {
             tls: true,
@@ -167,7 +166,6 @@ impl Cluster {
         })
     }
 
-    /// A number from the status of each broker.
     pub(super) fn counters(&self, name: &str) -> anyhow::Result<Vec<u64>> {
         let read = |broker: Endpoint| {
             let answer = broker.call(Command::request(request::GET_BROKER_RUNTIME_INFO))?;
@@ -180,7 +178,6 @@ impl Cluster {
         self.brokers().map(read).collect()
     }
 
-    /// The master's value of a numeric key.
     pub(super) fn setting(&self, key: &str) -> anyhow::Result<u64> {
         let answer = self
             .master()?
@@ -188,7 +185,6 @@ impl Cluster {
         Ok(value_after(str::from_utf8(&answer.body)?, &format!("{key}="))?.parse()?)
     }
 
-    /// Changes a key at each running broker.
     pub(super) fn set(&self, key: &str, value: u64) -> anyhow::Result<()> {
         let request = Command::request(request::UPDATE_BROKER_CONFIG)
             .with_body(format!("{key}={value}\n").into_bytes());

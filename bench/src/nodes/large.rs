@@ -162,7 +162,6 @@ impl Bench<'_> {
         })
     }
 
-    /// Writes the same share of the log to each queue.
     fn fill_log(&self) -> anyhow::Result<()> {
         let queues_of = |topics: &[String]| topics.len() as u64 * u64::from(QUEUES);
         let messages = self.options.large.gigabytes * GIGABYTE / RECORD_BYTES;
@@ -287,7 +286,6 @@ impl Bench<'_> {
     }
 }
 
-/// Returns the seconds that `action` takes.
 fn timed(action: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let started = Instant::now();
     action()?;

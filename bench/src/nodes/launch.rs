@@ -32,7 +32,6 @@ pub(super) enum Syncs {
     Delayed,
 }
 
-/// The ports, the folder and the kind of syncs of one cluster.
 pub(super) struct Launcher {
     first_port: u16,
     folder: TempFolder,
@@ -107,7 +106,6 @@ fn log_file(data_folder: &Path) -> PathBuf {
     data_folder.with_extension("log")
 }
 
-/// Another port of the server whose first port is `addr`.
 pub(super) fn port_above(addr: SocketAddr, offset: u16) -> SocketAddr {
     SocketAddr::new(addr.ip(), addr.port() + offset)
 }

@@ -34,7 +34,6 @@ pub(super) fn start_nodes(options: &NodesOptions) -> anyhow::Result<Cluster> {
     )
 }
 
-/// The nodes, and JetStream if its program is given.
 struct Contestants {
     nodes: Cluster,
     jetstream: Option<JetStream>,
@@ -63,7 +62,7 @@ impl Contestants {
     }
 }
 
-/// Prints a row for each metric. `results` has the rounds of each of [`Contestants::systems`].
+/// `results` has the rounds of each of [`Contestants::systems`].
 fn print_beside_jetstream<T>(
     load: &str,
     metrics: &[Metric<T>],

@@ -6,7 +6,6 @@ use crate::output::print_line;
 use crate::ratios::print_row;
 use crate::suite::median_and_range;
 
-/// A figure that is read from the result of a round.
 pub(super) struct Metric<T = Report> {
     name: &'static str,
     read: fn(&T) -> f64,
