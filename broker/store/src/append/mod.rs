@@ -323,30 +323,12 @@ impl Appender {
             done += unit_size;
         }
         if stored > 0
-            && let Some(current) = &mut state.current
+            && let Err(refusal) = self.publish_written(state, (author, now), stored, bytes)
         {
-            match current.publish() {
-                Ok(()) => {
-                    self.log.recent_records.add(&mut state.written);
-                    self.log.publish(current.next_offset(), now);
-                    if let Author::Journal {
-                        deletes: Some(topic),
-                    } = author
-                    {
-                        state.queues.forget_topic(topic);
-                    }
-                    if !matches!(author, Author::Journal { .. }) {
-                        add_locked(&self.counters.appended_messages, stored as u64);
-                        add_locked(&self.counters.appended_bytes, bytes as u64);
-                    }
-                }
-                Err(refusal) => {
-                    let outcomes = outcomes.get_mut(first_outcome..).unwrap_or_default();
-                    state.roll_back(messages, outcomes, &refusal);
-                    refused += stored;
-                    stored = 0;
-                }
-            }
+            let outcomes = outcomes.get_mut(first_outcome..).unwrap_or_default();
+            state.roll_back(messages, outcomes, &refusal);
+            refused += stored;
+            stored = 0;
         }
         add_locked(&self.counters.append_holds, 1);
         if let Some(timed_since) = timed_since {
@@ -368,6 +350,35 @@ impl Appender {
         } else {
             LockedAppend::NoRoom(done)
         }
+    }
+
+    /// Publishes the `count` records of `bytes` bytes that were written since the lock was taken. After an error, the
+    /// caller must roll them back.
+    #[inline(always)]
+    fn publish_written(
+        &self,
+        state: &mut State,
+        (author, now): (Author<'_>, i64),
+        count: usize,
+        bytes: usize,
+    ) -> Result<(), Arc<Refusal>> {
+        let Some(current) = &mut state.current else {
+            return Ok(());
+        };
+        current.publish()?;
+        self.log.recent_records.add(&mut state.written);
+        self.log.publish(current.next_offset(), now);
+        if let Author::Journal {
+            deletes: Some(topic),
+        } = author
+        {
+            state.queues.forget_topic(topic);
+        }
+        if !matches!(author, Author::Journal { .. }) {
+            add_locked(&self.counters.appended_messages, count as u64);
+            add_locked(&self.counters.appended_bytes, bytes as u64);
+        }
+        Ok(())
     }
 
     /// `len` is the length of the unit's records, and `now` becomes their store time.
