@@ -20,7 +20,10 @@ const LEVEL_BITS: u32 = 16;
 pub enum Origin {
     Journal,
     /// Delivers or moves the delayed message at this offset of a level's queue.
-    Delayed { level: i32, offset: i64 },
+    Delayed {
+        level: i32,
+        offset: i64,
+    },
     /// Delivers or moves the timer with this queue offset. Encoded like a delayed message of level 0.
     Timed(i64),
     /// Ends this transaction.
