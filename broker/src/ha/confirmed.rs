@@ -1,14 +1,10 @@
-//! Protects *confirmed* records, those that a master has declared replicated and readable. A slave normally truncates
-//! its log to match its master's. It must not drop confirmed records that way, unless an operator has accepted the
-//! loss, or replication is asynchronous and so promises nothing.
+//! Protects confirmed records. A slave normally truncates its log to match its master's. It must not drop confirmed
+//! records that way, unless an operator has accepted the loss, or replication is asynchronous and so promises nothing.
 //!
 //! A master can lack confirmed records if its disk, or the Raft log that elected it, was rolled back. Its slaves then
 //! keep their logs and notify it. The master marks its log as incomplete and restarts. After that the name servers
 //! elect another broker or, with configured roles, the master copies the records back. If the master has already
 //! confirmed other records at these offsets, the slaves wait for an operator.
-//!
-//! An *epoch* is the number of a master's term. It jumps to a new *generation* when an operator accepts a loss of
-//! messages, by a promotion or a forced or unclean election.
 
 use std::net::SocketAddr;
 
@@ -32,14 +28,11 @@ pub(super) struct TruncationPolicy {
     acknowledged_end: i64,
 }
 
-/// What the policy needs to know about the slave.
 #[derive(Clone, Copy, Debug)]
 struct SlaveState {
-    /// The log offset up to which the slave knows its records to be confirmed.
     confirmed: i64,
     /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
-    /// Whether the name servers elect the master, as opposed to roles from the configuration.
     uses_elections: bool,
     /// Whether even a `SYNC_MASTER` can lose acknowledged messages: a power cut removes its unflushed records, and it
     /// then continues without a slave. Judged from this slave's configuration, assuming that the master's is the same.
@@ -87,8 +80,7 @@ impl TruncationPolicy {
         offset < self.protected_end
     }
 
-    /// How the records truncated from `offset` on are quarantined (saved in a separate file). `Stranded` raises a
-    /// health alarm, since they may have been acknowledged; `Plain` does not.
+    /// Records that may have been acknowledged are `Stranded`, which raises a health alarm.
     pub(super) fn quarantine_kind(self, offset: i64) -> QuarantineKind {
         if offset < self.acknowledged_end {
             QuarantineKind::Stranded
@@ -99,7 +91,6 @@ impl TruncationPolicy {
 }
 
 impl Replication {
-    /// On a slave: returns what it may truncate in order to follow `master`.
     pub(super) fn truncation_policy(&self, master: &MasterLog) -> TruncationPolicy {
         let newest = |epochs: &[Epoch]| epochs.last().map(|epoch| epoch.number);
         let log_store = self.store.log_store();
@@ -123,8 +114,7 @@ impl Replication {
         let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
         };
-        // Cancelling `start_again` restarts the broker. Ignore the report if that is in progress, or if the offset is
-        // invalid.
+        // Ignore the report if a restart is in progress, or if the offset is invalid.
         if self.start_again.is_cancelled() || at > self.log.end() {
             return;
         }
@@ -197,7 +187,7 @@ mod tests {
         ..ELECTED
     };
 
-    /// What happens to a cut below the confirmed offset, and to one at that offset. `None`: it is forbidden.
+    /// What happens to a cut below the confirmed offset, and to one at that offset. `None` means that it is forbidden.
     fn cuts(
         slave: SlaveState,
         role: Option<BrokerRole>,

@@ -8,12 +8,8 @@
 //! 2. Copying. New bytes are buffered until they form whole records, and are then appended and acknowledged. With
 //!    `SYNC_FLUSH` only the fsynced part is acknowledged, and copying goes on while an fsync runs.
 //!
-//! If masters are elected, an acknowledgement also grants the master a *lease*, during which this slave will not become
-//! master. The master refuses sends when a lease expires, so acknowledgements must keep coming even while the disk is
-//! slow.
-//!
-//! An *epoch* is one master's term; a log's epochs say which term wrote which range. The *confirmed offset* is the high
-//! watermark up to which consumers may read.
+//! If masters are elected, an acknowledgement also grants the master a lease. The master refuses sends when a lease
+//! expires, so acknowledgements must keep coming even while the disk is slow.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -41,12 +37,10 @@ use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
 
-/// How long connecting to the master, or its answer to a request, may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes that a slave copies ahead of its fsync. Without this limit, the durable log of a slave with
 /// a slow disk would fall ever further behind, and be of no use when another broker fails.
 const MAX_UNSYNCED_BYTES: i64 = 32 << 20;
-/// Interval of the progress messages in the broker's log while the slave catches up.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a slave stopped copying. In the error texts, "it" is the master, whose address precedes them when they are
@@ -94,7 +88,6 @@ pub(super) enum CopyError {
 }
 
 impl CopyError {
-    /// Whether retrying is useless until an operator changes something.
     pub(super) fn needs_operator(&self) -> bool {
         matches!(
             self,
@@ -108,7 +101,6 @@ impl CopyError {
     }
 }
 
-/// The replication protocol that the master speaks.
 enum Protocol {
     /// A RocketMQ 4.9.8 master sends blocks.
     Blocks(BlockDecoder),
@@ -118,8 +110,7 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// Decodes the next chunk of the log from the received bytes, or returns `None` if it is incomplete. Frames with
-    /// ACL users are passed to `users`.
+    /// Returns `None` until the next chunk is complete. Frames with ACL users are passed to `users`.
     fn next_chunk(
         &mut self,
         received: &mut BytesMut,
@@ -149,7 +140,7 @@ impl Protocol {
         }
     }
 
-    /// The offset up to which consumers of the slave may read the log; `None`: all of it.
+    /// `None` if consumers may read the whole log.
     fn confirmed(&self) -> Option<PhysicalOffset> {
         match self {
             Self::Blocks(_)
@@ -161,7 +152,6 @@ impl Protocol {
         }
     }
 
-    /// Asks the master to send its log from `offset` on.
     async fn request_log(
         &self,
         stream: &mut LogStream,
@@ -197,25 +187,20 @@ impl Protocol {
     }
 }
 
-/// A corrupt range of the master's log, which the slave copies unchanged. If the slave wrote padding instead, the range
+/// A damaged range of the master's log, which the slave copies unchanged. If the slave wrote padding instead, the range
 /// would look intact, and a later repair could take that padding rather than another broker's good copy.
 #[derive(Clone, Copy)]
 struct CorruptRange {
     end: i64,
-    /// The state with which the range enters the slave's list of corrupt ranges.
     state: DamageState,
 }
 
-/// The state of copying the log over one connection.
 pub(super) struct CopySession<'b> {
     replication: &'b Replication,
-    /// The first log offset that is requested (`from`), and the bounds of the local log when the session began
-    /// (`local`).
     start: CopyStart,
     /// Where the master's log ended when the slave connected.
     master_end: i64,
     protocol: Protocol,
-    /// Duration of the lease that each acknowledgement grants the master.
     lease: Duration,
     users: UserReceiver<'b>,
     /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
@@ -229,23 +214,19 @@ pub(super) struct CopySession<'b> {
     acked_since_last_read: bool,
     /// Heartbeats since the master last sent a part of its log.
     consecutive_heartbeats: usize,
-    /// (Acknowledged log offset, time) of the last acknowledgement.
+    /// The offset and the time of the last acknowledgement.
     last_ack: (i64, Instant),
-    /// (Log offset, time) of the last progress message.
     last_progress: (i64, Instant),
-    /// The corrupt range of the master's log that was encountered last.
     corrupt_range: Option<CorruptRange>,
     is_log_verified: bool,
     has_caught_up: bool,
     /// Whether this slave has yet to announce its departure with [`Frame::Leave`]. False if the master does not support
     /// that frame.
     may_send_leave: bool,
-    /// Fires on completion of the fsync that the next acknowledgement waits for.
     pending_fsync: Option<oneshot::Receiver<()>>,
 }
 
 impl<'b> CopySession<'b> {
-    /// `master_end`: where the master's log ends; `log`: what a mini-MQ master says about its log.
     pub(super) fn new(
         replication: &'b Replication,
         start: CopyStart,
@@ -288,13 +269,11 @@ impl<'b> CopySession<'b> {
         }
     }
 
-    /// Whether the bytes that this slave already had were compared with the master's, and match.
     pub(super) fn is_log_verified(&self) -> bool {
         self.is_log_verified
     }
 
-    /// Copies the log until the connection fails or ends. Each round reads from the socket, compares what both logs
-    /// have, appends the new records, and acknowledges them.
+    /// Copies the log until the connection fails or ends.
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
@@ -305,8 +284,7 @@ impl<'b> CopySession<'b> {
         let mut has_cleared_error = false;
         loop {
             self.read(&mut stream, &mut received).await?;
-            // Decode all received chunks. An error is kept in `decoded` and returned only below, so that the data
-            // before it is still appended.
+            // An error is returned only below, so that the data before it is still appended.
             let decoded = loop {
                 match self.protocol.next_chunk(&mut received, &mut self.users) {
                     Ok(Some(part)) => self.compare_and_buffer(part).await?,
@@ -320,8 +298,7 @@ impl<'b> CopySession<'b> {
                 decoded?;
                 continue;
             }
-            // The logs match once the comparison has reached the local end. Only then may the master's ACL users
-            // replace this slave's.
+            // Only once the logs match may the master's ACL users replace this slave's.
             let logs_match = self.next_offset >= self.start.local.end;
             if logs_match {
                 self.users.store().await?;
@@ -351,10 +328,10 @@ impl<'b> CopySession<'b> {
             // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
-            // Acknowledge if more of the log is durable. A mini-MQ master also needs an answer without such progress,
-            // for example to a heartbeat, because the answer renews its lease. If an fsync is pending, an
-            // acknowledgement follows it anyway, so answer now only if the lease is due for renewal. Acknowledge
-            // nothing here before the log is verified, since the logs may have diverged.
+            // A mini-MQ master needs an answer even without progress, for example to a heartbeat, because the answer
+            // renews its lease. If an fsync is pending, an acknowledgement follows it anyway, so answer now only if the
+            // lease is due for renewal. Acknowledge nothing here before the log is verified, since the logs may have
+            // diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
                 && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
             let is_due = end > self.last_ack.0 || master_expects_ack;
@@ -512,7 +489,7 @@ impl<'b> CopySession<'b> {
                 .start
                 .compare(self.next_offset, &local_bytes, &master_bytes)
             {
-                // The epochs show that these bytes were once equal, so one copy is corrupt. Verify the local one and
+                // The epochs show that these bytes were once equal, so one copy is damaged. Verify the local one and
                 // continue: each broker repairs its own log.
                 Err(LogMismatch::Corrupt(at)) => {
                     let store = self.replication.store.clone();
@@ -539,18 +516,15 @@ impl<'b> CopySession<'b> {
         }
     }
 
-    /// The log offset of the first received byte that is not appended yet.
     fn unappended_offset(&self) -> i64 {
         self.next_offset - self.unappended.len() as i64
     }
 
-    /// Appends the whole records among the received bytes, and any corrupt ranges of the master's log between them.
+    /// Appends the whole records among the received bytes, and any damaged ranges of the master's log between them.
     async fn append(&mut self) -> Result<(), CopyError> {
         let log = self.replication.store.log();
         while !self.unappended.is_empty() {
             let at = PhysicalOffset(self.unappended_offset());
-            // Inside a known corrupt range: append the bytes unchecked, one file at a time, and save the store's list
-            // of corrupt ranges.
             if let Some(corrupt_range) = self
                 .corrupt_range
                 .filter(|corrupt_range| at.get() < corrupt_range.end)
@@ -564,7 +538,6 @@ impl<'b> CopySession<'b> {
                 blocking(move || store.log_store().damage().save()).await?;
                 continue;
             }
-            // The normal case: append the complete records and return. Only invalid bytes yield a `fault`.
             let fault = match whole_len(&self.unappended) {
                 0 if self.may_complete_record() => break,
                 0 => ReplicaError::CutShort { at },
@@ -577,7 +550,7 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            // Append the intact records before the fault. Once the fault comes first, find out how far the corruption
+            // Append the intact records before the fault. Once the fault comes first, find out how far the damage
             // extends.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.corrupt_range = Some(self.corrupt_range_at(at.get(), fault).await?),
@@ -590,20 +563,20 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Whether more bytes may still complete the partial record. A corrupt size field can announce bytes that never
+    /// Whether more bytes may still complete the partial record. A damaged size field can announce bytes that never
     /// come; two heartbeats in a row show that the master has nothing more to send.
     fn may_complete_record(&self) -> bool {
         self.unappended.len() <= LONGEST_RECORD && self.consecutive_heartbeats <= 1
     }
 
-    /// Returns the corrupt range at `at` if the corruption is permanent. Otherwise fails: the slave then reconnects,
+    /// Returns the damaged range at `at` if the damage is permanent. Otherwise fails: the slave then reconnects,
     /// which makes the master check and repair these bytes.
     async fn corrupt_range_at(
         &self,
         at: i64,
         fault: ReplicaError,
     ) -> Result<CorruptRange, CopyError> {
-        // Ask a mini-MQ master for the corrupt ranges that it has given up repairing.
+        // Ask a mini-MQ master for the damaged ranges that it has given up repairing.
         let given_up = match (&self.protocol, self.replication.master.places()) {
             (Protocol::Frames { .. }, Some(master)) => {
                 let answer = self
@@ -619,7 +592,7 @@ impl<'b> CopySession<'b> {
                 end: part.end,
                 state: DamageState::GivenUp,
             },
-            // The same record has now arrived corrupt twice, so reconnecting did not help. Copy it as it is, since
+            // The same record has now arrived damaged twice, so reconnecting did not help. Copy it as it is, since
             // keeping this slave in sync matters more than one record. Its repair is retried after a restart.
             (None, ReplicaError::Damaged { size, .. })
                 if self.replication.master.record_corruption(at) =>
@@ -639,7 +612,7 @@ impl<'b> CopySession<'b> {
         Ok(corrupt_range)
     }
 
-    /// Appends the received bytes up to the log offset `end`: whole records, or the part of a corrupt range that lies
+    /// Appends the received bytes up to the log offset `end`: whole records, or the part of a damaged range that lies
     /// in one file.
     async fn append_until(
         &mut self,
@@ -675,7 +648,6 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Writes progress to the broker's log until the slave has everything that the master had when the slave connected.
     fn log_progress(&mut self, end: i64) {
         let (before, when) = self.last_progress;
         let missing = self.master_end - end;

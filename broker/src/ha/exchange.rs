@@ -1,5 +1,4 @@
-//! Socket I/O for the replication connection between a slave and its master: reads frames with a timeout, and writes
-//! frames and offsets.
+//! Socket I/O for the replication connection.
 
 use std::io;
 use std::io::IoSlice;
@@ -16,7 +15,7 @@ use super::frame::{BadFrame, Frame, MAX_JOIN_LEN, MAX_PAYLOAD_LEN};
 pub(super) type ReadHalf<'s> = tokio::io::ReadHalf<&'s mut LogStream>;
 pub(super) type WriteHalf<'s> = tokio::io::WriteHalf<&'s mut LogStream>;
 
-/// Why the connection failed. In the messages, "it" is the peer.
+/// In the messages, "it" is the peer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
     #[error("it closed the connection")]
@@ -31,8 +30,7 @@ pub(crate) enum ConnectionError {
     Unexpected(&'static str),
 }
 
-/// Appends the bytes that arrive next to `buffer`. Fails if none arrive before `deadline`; `timeout` is only for the
-/// error message.
+/// `timeout` is only for the error message.
 pub(super) async fn read(
     reader: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -46,7 +44,6 @@ pub(super) async fn read(
     }
 }
 
-/// Reads frames; holds the received bytes of a frame that is not complete yet.
 #[derive(Debug)]
 pub(super) struct FrameReader {
     received: BytesMut,
@@ -63,7 +60,7 @@ impl Default for FrameReader {
 }
 
 impl FrameReader {
-    /// A reader for the frames of a slave. Its payload limit is low, because the peer may be unauthenticated.
+    /// The payload limit is low, because the peer may be unauthenticated.
     pub(super) fn for_slave_frames() -> Self {
         Self {
             max_payload_len: MAX_JOIN_LEN,
@@ -71,8 +68,8 @@ impl FrameReader {
         }
     }
 
-    /// Reads the next frame. The whole frame has to arrive within `timeout`, so that a peer cannot keep the connection
-    /// open by trickling bytes. Cancelling the future loses no bytes.
+    /// The whole frame has to arrive within `timeout`, so that a peer cannot keep the connection open by trickling
+    /// bytes. Cancelling the future loses no bytes.
     pub(super) async fn next(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -89,13 +86,11 @@ impl FrameReader {
     }
 }
 
-/// Writes a frame.
 pub(super) async fn send(writer: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
     let (header, payload) = frame.encode();
     write_all(writer, &mut [&header[..], &payload].map(IoSlice::new)).await
 }
 
-/// Writes an offset, as RocketMQ's slaves do.
 pub(super) async fn send_offset(
     writer: &mut (impl AsyncWrite + Unpin),
     offset: i64,

@@ -1,17 +1,7 @@
-//! The master's side of replication: accepts slaves and sends them the commit log. Each connection has a task that
-//! reads the slave's acknowledgements and writes the log from where the slave's copy ends.
+//! The master's side of replication: accepts slaves and sends them the commit log.
 //!
 //! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends plain offsets and receives
-//! blocks. A connection goes through these steps:
-//!
-//! 1. `accept_slaves` accepts it. Until its handshake succeeds it is *unidentified*, and newer connections may evict
-//!    it.
-//! 2. `serve_slave` detects the protocol, checks the slave's access, and determines the offset to start from.
-//! 3. `send_log` streams the log, while `serve_slave` reads the acknowledgements.
-//! 4. When the connection ends, `feed` removes the slave.
-//!
-//! Producers' sends wait for the slaves in the *in-sync set*. The *confirmed offset*, up to which consumers may read,
-//! is what those slaves have reached. Each data frame passes it on to the slave, for the slave's own consumers.
+//! blocks. Until its handshake succeeds, a connection is *unidentified*, and newer connections may evict it.
 
 use std::convert::Infallible;
 use std::io;
@@ -47,12 +37,10 @@ use super::{
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
 /// later than those of the master.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval for checking whether sends still wait for a slave that is shutting down.
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Pause after an error of `accept`.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Why the connection to a slave ended. In the messages, "it" is the slave.
+/// In the messages, "it" is the slave.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FeedError {
     #[error(transparent)]
@@ -78,7 +66,6 @@ pub(crate) enum FeedError {
 }
 
 impl FeedError {
-    /// Whether the slave will be refused again and again until an operator changes something.
     fn needs_operator(&self) -> bool {
         matches!(
             self,
@@ -142,8 +129,7 @@ impl Replication {
         }
     }
 
-    /// Serves one slave connection and logs why it ended. `eviction` can close the connection until the peer has been
-    /// admitted.
+    /// `eviction` can close the connection until the peer has been admitted.
     pub(crate) async fn feed(
         self: Arc<Self>,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
@@ -172,8 +158,8 @@ impl Replication {
                     );
                 }
             }
-            // Log a lasting refusal as an error, but only without elections. With elections, refusals are normal: a
-            // newly elected broker refuses slaves until it has become master, and they retry.
+            // With elections, refusals are normal: a newly elected broker refuses slaves until it has become master,
+            // and they retry.
             Err(error) if error.needs_operator() && !self.role.uses_elections() => {
                 if self.slaves.should_log_refusal(peer) {
                     tracing::error!("the slave at {peer} is refused: {error}");
@@ -191,8 +177,6 @@ impl Replication {
         }
     }
 
-    /// Performs the handshake in the slave's protocol, then sends the log and reads acknowledgements concurrently.
-    /// Returns only with the reason why the connection ended.
     async fn serve_slave(
         &self,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
@@ -239,10 +223,8 @@ impl Replication {
                 (at, None)
             }
         };
-        // The peer is admitted, so newer unidentified connections may no longer evict it.
         drop(eviction);
-        // The slave may be reconnecting because it got a corrupt record. Check the log there, and wait briefly for a
-        // repair.
+        // The slave may be reconnecting because it got a damaged record.
         self.repair_for_slave(at).await;
         let lag_bytes = self.store.log().max_offset().get() - at;
         tracing::info!("the slave at {peer} copies the log from {at} on, {lag_bytes} bytes");
@@ -251,8 +233,6 @@ impl Replication {
         let leave_requested = CancellationToken::new();
         let read_acks = async {
             loop {
-                // `end` is the acknowledged log offset. `time` echoes the master's timestamp in the acknowledged frame;
-                // a RocketMQ slave sends none.
                 let (end, time) = match &mut frames {
                     Some(frames) => match frames.next(&mut reader, self.receive_timeout()).await? {
                         Frame::Ack {
@@ -294,13 +274,11 @@ impl Replication {
         }
     }
 
-    /// A slave that sends nothing for this long is disconnected.
     fn receive_timeout(&self) -> Duration {
         let limit = self.config.get().store.ha_housekeeping_interval;
         Duration::from_millis(limit.max(1) as u64)
     }
 
-    /// The next offset that a slave sends.
     async fn next_offset(
         &self,
         mut reader: impl AsyncRead + Unpin,
@@ -329,7 +307,6 @@ impl Replication {
         }
     }
 
-    /// Sends the log from `at` on, and heartbeats while it does not grow.
     async fn send_log(
         &self,
         mut writer: WriteHalf<'_>,
@@ -355,7 +332,7 @@ impl Replication {
         loop {
             if log.max_offset().get() > at {
                 // A mini-MQ slave validates records, so it can be sent zeros for unreadable bytes, and will notice the
-                // corruption.
+                // damage.
                 let read = match framed {
                     true => read_log_or_zeros(log, at, CHUNK_LEN).await?,
                     false => read_log(log, at, CHUNK_LEN).await?,
@@ -378,7 +355,6 @@ impl Replication {
                 last_write = Instant::now();
                 continue;
             }
-            // The slave was sent everything. Send heartbeats until the log grows.
             if std::mem::take(&mut is_catching_up) {
                 tracing::info!("the slave at {peer} was sent the whole log, up to {at}");
             }
@@ -402,16 +378,15 @@ impl Replication {
         }
     }
 
-    /// Interval of heartbeats while the log does not grow. A mini-MQ slave (`framed`) acknowledges each heartbeat, which keeps
-    /// it in the in-sync set, and learns the confirmed offset from it.
+    /// A mini-MQ slave (`framed`) acknowledges each heartbeat, which keeps it in the in-sync set, and learns the
+    /// confirmed offset from it.
     fn heartbeat_interval(&self, framed: bool, all_confirmed: bool) -> Duration {
         let config = self.config.get();
         let interval = Duration::from_millis(config.store.ha_send_heartbeat_interval.max(1) as u64);
         let max_lag = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         match (framed, all_confirmed) {
             (false, _) => interval,
-            // Send several heartbeats within the allowed lag, and within each lease (the time for which an
-            // acknowledgement keeps the slave from becoming master).
+            // Send several heartbeats within the allowed lag, and within each lease.
             (true, true) if self.role.quick_failover => interval
                 .min(max_lag / 4)
                 .min(SHORT_LEASE / RENEWALS_PER_LEASE),
@@ -452,7 +427,6 @@ impl Replication {
     }
 }
 
-/// Does the handshake of TLS, if the slave asks for it.
 async fn open_connection(
     stream: TcpStream,
     tls: Option<Arc<Acceptor>>,
@@ -467,7 +441,6 @@ async fn open_connection(
     Ok(Box::new(stream.map_err(FeedError::Tls)?))
 }
 
-/// Returns when the log is longer than `at`.
 async fn wait_for_growth(log: &CommitLog, at: i64) {
     let is_longer = || log.max_offset().get() > at;
     std::future::poll_fn(|cx| {

@@ -5,18 +5,8 @@
 //! mini-MQ master, the slave finds that offset by comparing the epochs of both logs. A RocketMQ master has no epochs;
 //! so before a slave appends anything, it also requests the end of what it already has, and compares the bytes.
 //!
-//! An *epoch* is the range of the log that one master wrote. *Confirmed* records are those replicated far enough for
-//! consumers to read. The *journal* is the metadata changes (topics, offsets and so on) that a mini-MQ master writes
-//! into its log; from other masters, the slave fetches the metadata tables separately.
-//!
-//! `Follower::follow` makes one connection, and copies until it fails. `Follower::run` then acts on the error:
-//!
-//! - `CompareMore`: the logs may differ even before the compared range. It tries again with a range 16 times as long.
-//! - `Differs` (found by bytes) or `Lost` (found by epochs): the offset of the divergence is known. The broker
-//!   restarts, and truncates its log there. It refuses if that would remove too much, or confirmed records that its
-//!   `TruncationPolicy` protects.
-//! - `Deleted`: the master's log begins after the end of this one. The broker restarts with an empty log.
-//! - Any other error, or a refused truncation: it reports the error, and reconnects after a backoff.
+//! Truncating takes a restart of the broker. If the master's log begins after the end of this one, the broker restarts
+//! with an empty log.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -40,7 +30,6 @@ use super::master::MasterAddresses;
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::{Replication, blocking, epochs_of, range};
 
-/// Pause before the slave connects again.
 const RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
 /// The shorter pause after a change of master, when sends are waiting for in-sync slaves.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(100);
@@ -51,7 +40,6 @@ const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// While nothing is copied, the slave asks the name servers at this interval where the master is.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The start of the record that contains the byte at `at`.
 pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
     let log = store.log();
     let corrupt_ranges = store.log_store().damage().ranges();
@@ -59,7 +47,7 @@ pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
         .iter()
         .map(|range| range.to.get())
         .rfind(|end| *end <= at);
-    // Scan forward from the nearest known record boundary: the start of the file, or the end of a corrupt range.
+    // Scan forward from the nearest known record boundary: the start of the file, or the end of a damaged range.
     let file_start = at - at.rem_euclid(log.file_size());
     let mut scanner = LogScanner::over(log.clone(), file_start.max(after_corruption.unwrap_or(0)));
     loop {
@@ -113,7 +101,6 @@ impl Replication {
         Ok(())
     }
 
-    /// Starts the tasks that copy the master. They end when this broker stops or becomes master.
     pub(crate) fn start_following(self: &Arc<Self>) {
         let follow_token = self.stopping.child_token();
         *self.master.follow_token.lock() = follow_token.clone();
@@ -129,7 +116,7 @@ impl Replication {
         }));
     }
 
-    /// Stops the tasks that copy the master. Fails if the broker is about to restart to truncate its log.
+    /// Fails if the broker is about to restart to truncate its log.
     pub(super) async fn stop_following(&self) -> Result<(), Refusal> {
         self.master.follow_token.lock().cancel();
         self.master.copy_tasks.close();
@@ -168,7 +155,7 @@ impl Replication {
         follower.run().await
     }
 
-    /// The addresses of the master. Waits until a name server knows them.
+    /// Waits until a name server knows the addresses.
     pub(super) async fn wait_for_master_addresses(&self) -> MasterAddresses {
         let mut address_watch = self.master.watch_addresses();
         // A master that starts together with its slave registers a moment later.
@@ -181,7 +168,7 @@ impl Replication {
             {
                 return addresses;
             }
-            // Trigger a registration at the name servers, whose answer contains the master's addresses.
+            // The answer to a registration contains the master's addresses.
             self.registration.changed();
             interval = LOOKUP_INTERVAL.min(interval * 2);
         }
@@ -208,7 +195,6 @@ impl Drop for GracefulLeaveGuard<'_> {
     }
 }
 
-/// Waits until a new gap (missing records) is found in the metadata journal.
 async fn next_gap(mut gaps: watch::Receiver<Option<Gap>>) -> Option<Gap> {
     loop {
         gaps.changed().await.ok()?;
@@ -222,20 +208,15 @@ struct Follower<'b> {
     replication: &'b Arc<Replication>,
     /// How many bytes at the end of the local log are compared with the master's log before copying resumes.
     compare_len: i64,
-    /// When the name servers were last asked for the master.
     last_lookup: Option<Instant>,
     /// Since when copying fails with the present error, and whether that was logged.
     error_since_and_logged: (Instant, bool),
     started: Instant,
-    /// Whether the present attempt has completed the handshake and learnt the master's log range.
     has_connected: bool,
-    /// What may be truncated in order to follow the current master.
     truncation_policy: TruncationPolicy,
 }
 
 impl Follower<'_> {
-    /// Copies the master, and after each failure widens the comparison, truncates the log or reconnects after a
-    /// backoff.
     async fn run(&mut self) -> Infallible {
         loop {
             let master = self.replication.wait_for_master_addresses().await;
@@ -273,8 +254,7 @@ impl Follower<'_> {
                 },
                 ended => ended,
             };
-            // The master has handed over. Fetch its final metadata tables unless they are in the log, and end this
-            // slave's promise not to become master (the lease).
+            // The master has handed over.
             if matches!(ended, CopyError::SteppedDown) {
                 if !self.replication.master.writes_journal() {
                     self.replication.copy_last_tables(&master.clients).await;
@@ -296,7 +276,6 @@ impl Follower<'_> {
                 self.last_lookup = Some(Instant::now());
                 self.replication.registration.changed();
             }
-            // Soon after an election, it is worth trying often.
             let is_recent_error = self.error_since_and_logged.0.elapsed() < ELECTION_GRACE;
             let pause = if self.may_be_failing_over() && is_recent_error {
                 FAILOVER_BACKOFF
@@ -320,7 +299,6 @@ impl Follower<'_> {
                 && self.replication.role.files.assigned().is_some()
     }
 
-    /// Logs why copying fails, once for each error.
     fn report_error(&mut self, problem: String, needs_operator: bool) {
         self.replication
             .master
@@ -345,7 +323,6 @@ impl Follower<'_> {
         }
     }
 
-    /// Makes one attempt: connects, performs the handshake, chooses the start offset, and copies until an error occurs.
     async fn follow(&mut self, master: &MasterAddresses) -> Result<Infallible, CopyError> {
         if master.log == self.replication.identity.ha_address {
             return Err(CopyError::OwnAddress);
@@ -355,9 +332,8 @@ impl Follower<'_> {
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
-        // A gap is a journal record that cannot be applied, which only a full snapshot of the metadata can make up for.
-        // The handshake requests a snapshot if there are gaps. A gap found later ends the connection, so that the next
-        // handshake requests one.
+        // Only a snapshot can make up for a gap in the journal, and the handshake requests one if there are gaps. A gap
+        // found later ends the connection, so that the next handshake requests one.
         let new_gap = next_gap(self.replication.log.journal.watch_gap());
         let joined = self.replication.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
@@ -366,8 +342,7 @@ impl Follower<'_> {
         }
         let master_log = joined?;
         let local_range = LogBounds::of(self.replication.store.log());
-        // Choose the start offset: by epochs for a mini-MQ master, by log range for a RocketMQ master (`None`).
-        // `lost_from` is the offset from which the master lacks this slave's records.
+        // The offset from which the master lacks this slave's records.
         let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
@@ -417,7 +392,7 @@ impl Follower<'_> {
         }
         let start = start?;
         // Broker 0 stands in the routes under its master's configured id. A last registration of that broker as a slave
-        // may have displaced it there, and a name server of 0.1.6 or earlier does not undo that.
+        // may have displaced it there, and a name server of an earlier release does not undo that.
         if self.replication.role.uses_elections() && self.replication.identity.id == MASTER_ID {
             self.replication.registration.changed();
         }
@@ -445,8 +420,7 @@ impl Follower<'_> {
         Err(ended)
     }
 
-    /// Records the master's capabilities. If the master writes a metadata journal, this slave builds its tables from
-    /// the log from now on.
+    /// If the master writes a journal, this slave builds its tables from the log from now on.
     async fn record_master_capabilities(
         &self,
         master: &MasterAddresses,
@@ -472,7 +446,6 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn truncate_and_restart(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
         let (replication, policy) = (self.replication.clone(), self.truncation_policy);
         let truncate = move || match mismatch {
@@ -504,12 +477,10 @@ impl Follower<'_> {
             // The outer two errors mean that the task or its thread did not finish.
             .flatten()
             .unwrap_or(Err(CopyError::Closed))?;
-        // Cancelling this token requests the broker's restart.
         self.replication.start_again.cancel();
         Ok(())
     }
 
-    /// Asks a broker where its log begins and ends.
     async fn fetch_log_range(&self, client_address: &str) -> Result<LogBounds, CopyError> {
         let answer = self
             .replication

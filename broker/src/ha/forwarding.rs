@@ -1,22 +1,18 @@
-//! After a handover (a planned transfer of the master role), some clients still have the old route, so the former
-//! master forwards their requests to its successor for a while. This file tracks that time window. The forwarding
-//! itself is in `requests/context/forward.rs`.
+//! After a handover, some clients still have the old route, so the former master forwards their requests to its
+//! successor for a while. This file tracks that time window. The forwarding itself is in `requests/context/forward.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::base::{Mutex, boot_time};
 
-/// How long a former master forwards requests.
 const WINDOW: Duration = Duration::from_secs(40);
 
 /// A former master delays its shutdown until no request has come for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Interval at which a former master checks whether it may shut down.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether this broker forwards requests to its successor.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     is_on: AtomicBool,
@@ -28,12 +24,11 @@ pub(crate) struct Forwarding {
 struct Times {
     /// Set when the handover begins, and again when it has made this broker a slave.
     window_start: Duration,
-    /// When a request was last forwarded.
     last_used: Option<Duration>,
 }
 
 impl Forwarding {
-    /// Opens the window. Called when this master stops accepting messages.
+    /// Called when this master stops accepting messages.
     pub(crate) fn begin(&self) {
         *self.times.lock() = Times {
             window_start: boot_time(),
@@ -42,12 +37,10 @@ impl Forwarding {
         self.is_on.store(true, Ordering::Release);
     }
 
-    /// Restarts the window. Called when this broker has become a slave.
     pub(crate) fn on_demoted(&self) {
         self.times.lock().window_start = boot_time();
     }
 
-    /// Closes the window. Called when this broker is master again.
     pub(crate) fn end(&self) {
         self.is_on.store(false, Ordering::Release);
     }
@@ -60,7 +53,6 @@ impl Forwarding {
         Some(times).filter(|times| boot_time() < times.window_start + WINDOW)
     }
 
-    /// The start of the window, or `None` if the window is closed.
     pub(crate) fn open_since(&self) -> Option<Duration> {
         Some(self.times_if_open()?.window_start)
     }
@@ -76,7 +68,6 @@ impl Forwarding {
         *used = boot_time().checked_sub(age).max(*used);
     }
 
-    /// Waits until no client has used this broker for `IDLE_TIMEOUT`, but at most for `WINDOW`.
     pub(crate) async fn wait_until_unused(&self) {
         let deadline = boot_time() + WINDOW;
         let is_used = || {

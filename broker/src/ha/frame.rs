@@ -1,4 +1,4 @@
-//! The frames of the replication protocol between two mini-MQ brokers: encoding and decoding.
+//! The frames of the replication protocol between two mini-MQ brokers.
 //!
 //! The slave first requests offset −1. A RocketMQ 4.9.8 master ignores that and waits for another offset; a mini-MQ
 //! master answers with a [`Greeting`], and both continue with frames. Normally:
@@ -7,9 +7,6 @@
 //! 2. The master describes its log with `MasterLog`.
 //! 3. The slave compares that with its own log, and requests an offset with `StartAt`.
 //! 4. The master streams `Data`, and the slave reports its progress with `Ack`.
-//!
-//! An *epoch* is the numbered term of one master. The *journal* is the metadata changes that a master writes into its
-//! commit log, and a *snapshot* is a full copy of the metadata there. Consumers may read up to the *confirmed offset*.
 //!
 //! A frame is a header and a payload. The second table gives the meaning of a, b and c. All numbers are big-endian:
 //!
@@ -41,13 +38,12 @@
 //! |---|---|---|
 //! | 0.1.1 | `Join::needs_snapshot`, `MasterLog::journaling_role` | `Leave` |
 //! | 0.1.2 | `Ack::wants_to_delete` | |
-//! | commit `f8771ab` | `Join::wants_users` | `Users`, which they therefore never get |
+//! | 0.1.3 | `Join::wants_users` | `Users`, which they therefore never get |
 //! | 0.1.4 | `Join::log_file_size` | |
 //! | 0.1.5 | | `LacksConfirmed`, on which a master closes the connection |
 //!
-//! Times are ms since the start of the master's machine. The slave echoes them in `Ack`. An acknowledgement promises an
-//! elected master that the slave will not take over for a while (a *lease*), and the master counts that period from the
-//! echoed time, on its own clock.
+//! Times are ms since the start of the master's machine. The slave echoes them in `Ack`, and an elected master counts
+//! its lease from the echoed time, on its own clock.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use minimq_protocol::acl_signature::Proof;
@@ -58,7 +54,6 @@ use crate::config::BrokerRole;
 pub(super) const MAX_PAYLOAD_LEN: usize = 1 << 20;
 /// Maximum payload length of a frame from a slave: a [`Join`] with the longest strings fits.
 pub(super) const MAX_JOIN_LEN: usize = 4096;
-/// Maximum length of a string within a payload.
 const MAX_TEXT_LEN: usize = 1024;
 const HEADER_LEN: usize = 40;
 
@@ -72,7 +67,6 @@ pub(super) struct Greeting {
 }
 
 impl Greeting {
-    /// Encoded length.
     pub(super) const LEN: usize = 42;
     pub(super) const MAGIC: [u8; 10] = *b"MINIMQHA\0\x01";
 
@@ -91,11 +85,9 @@ impl Greeting {
     }
 }
 
-/// A slave's request to copy the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Join {
     pub(super) member: Member,
-    /// The newest epoch that the slave knows.
     pub(super) newest_epoch: i64,
     /// `brokerName`, which must be the master's.
     pub(super) broker_name: String,
@@ -109,7 +101,6 @@ pub(super) struct Join {
     pub(super) log_file_size: Option<i64>,
 }
 
-/// What a master says about its log: its range and its epochs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MasterLog {
     pub(super) first: i64,
@@ -117,7 +108,7 @@ pub(super) struct MasterLog {
     /// The highest epoch number that the master has seen.
     pub(super) newest_epoch: i64,
     pub(super) epochs: Vec<Epoch>,
-    /// The master's `brokerRole`, if it writes its metadata changes to the log (the journal).
+    /// The master's `brokerRole`, if it writes a journal.
     pub(super) journaling_role: Option<BrokerRole>,
     pub(super) features: MasterFeatures,
 }
@@ -128,8 +119,7 @@ pub(super) struct MasterLog {
 pub(super) struct MasterFeatures {
     /// The master checks the original client's permissions on a request that a slave forwards.
     pub(super) checks_forwarded: bool,
-    /// The master uses the shorter lease of `quickFailover`. A lease is the time after each acknowledgement in which
-    /// the slave must not become master.
+    /// The master uses the shorter lease of `quickFailover`.
     pub(super) has_short_lease: bool,
 }
 
@@ -137,18 +127,14 @@ const ROLE_BITS: i64 = 3;
 const CHECKS_FORWARDED: i64 = 4;
 const HAS_SHORT_LEASE: i64 = 8;
 
-/// A part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data {
     pub(super) at: i64,
-    /// Consumers may see the log up to here.
     pub(super) confirmed: i64,
-    /// When the master sent the frame.
     pub(super) time: i64,
     pub(super) bytes: Bytes,
 }
 
-/// A part of the master's users and policies.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct UsersPart {
     pub(super) revision: i64,
@@ -167,13 +153,11 @@ impl std::fmt::Debug for UsersPart {
     }
 }
 
-/// Every message after the greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     /// The request, with the account's signature over the challenge and the request.
     Join(Join, Proof),
     MasterLog(MasterLog),
-    /// The slave wants the log from this offset on.
     StartAt(i64),
     Data(Data),
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
@@ -184,7 +168,6 @@ pub(super) enum Frame {
         wants_to_delete: i64,
         time: i64,
     },
-    /// The master refuses the slave, for this reason.
     Refuse(String),
     /// The master accepts no more messages, and has sent its whole log: the slave may become master at once.
     StepDown,
@@ -211,7 +194,6 @@ pub(crate) enum BadFrame {
 }
 
 impl Join {
-    /// The bytes that the slave signs.
     pub(super) fn bytes_to_sign(&self, challenge: &Challenge) -> Vec<u8> {
         [&challenge[..], &self.encode()].concat()
     }
@@ -243,7 +225,6 @@ impl Join {
 }
 
 impl Frame {
-    /// Header and payload.
     pub(super) fn encode(&self) -> ([u8; HEADER_LEN], Bytes) {
         let (kind, a, b, c, payload) = match self {
             Self::Join(join, proof) => {
@@ -304,12 +285,11 @@ impl Frame {
         (encode_header(kind, [a, b, c], &payload), payload)
     }
 
-    /// Takes the first frame out of the received bytes; `None` until it has arrived completely.
+    /// `None` until the first frame has arrived completely.
     pub(super) fn decode(received: &mut BytesMut) -> Result<Option<Self>, BadFrame> {
         Self::decode_with_limit(received, MAX_PAYLOAD_LEN)
     }
 
-    /// As [`Frame::decode`], with a lower limit for the payload.
     pub(super) fn decode_with_limit(
         received: &mut BytesMut,
         max_payload_len: usize,

@@ -1,9 +1,8 @@
-//! Heartbeats to the name servers, in a broker set (a master and its slaves) whose master they elect
-//! (`enableControllerMode`). The protocol calls a heartbeat a *report*. It carries the state of this broker's log and,
-//! from a master, a *proposal*: the members that it wants in the in-sync set.
+//! Heartbeats to the name servers that elect the master (`enableControllerMode`). Each carries the state of this
+//! broker's log and, from a master, a *proposal*: the members that it wants in the in-sync set.
 //!
-//! The answers have the state that the name servers have committed: who is master in which epoch (term), and who is in
-//! sync. They become events of the state machine that sets this broker's role.
+//! The answers have the state that the name servers have committed: who is master in which epoch, and who is in sync.
+//! They become events of the state machine that sets this broker's role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +22,6 @@ use super::master::MasterAddresses;
 use super::role::{CommittedSetState, Event, Phase};
 use super::{Replication, blocking};
 
-/// How long a name server may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Heartbeat interval while the master or the in-sync set is about to change.
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,7 +32,6 @@ const MIN_SILENCE_MS: u64 = 1_500;
 /// A larger clock skew is logged. `mqadmin clusterDiagnose` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 
-/// The outcome of one heartbeat to one name server.
 struct HeartbeatOutcome {
     server: String,
     /// The epoch that the heartbeat carried.
@@ -66,14 +63,12 @@ fn parse_committed_state(header: ReportMemberResponse<'_>) -> Option<CommittedSe
     })
 }
 
-/// The name servers' latest replies, and the problems already logged, so that they are not logged again.
+/// What was already logged, so that it is not logged again.
 #[derive(Debug, Default)]
 struct LoggedProblems {
     /// The last logged reason why this broker cannot take part in elections.
     problem: Option<String>,
-    /// Each name server's reply to the last heartbeat.
     replies: BTreeMap<String, Reply>,
-    /// The name servers whose clock differs.
     skewed_servers: BTreeSet<String>,
 }
 
@@ -103,7 +98,6 @@ impl LoggedProblems {
         }
     }
 
-    /// Logs an error unless it repeats the last one.
     fn log_if_changed(&mut self, problem: Option<String>) {
         let last_logged = &mut self.problem;
         if *last_logged != problem {
@@ -116,7 +110,6 @@ impl LoggedProblems {
 }
 
 impl Replication {
-    /// Sends heartbeats to the name servers until the broker stops.
     pub(crate) async fn run_election_heartbeats(self: Arc<Self>) {
         if !self.role.uses_elections() {
             return;
@@ -166,7 +159,6 @@ impl Replication {
         self.stopping.run_until_cancelled(heartbeat_loop).await;
     }
 
-    /// Sends a last heartbeat, which announces that this broker stops.
     pub(super) async fn send_final_heartbeat(self: &Arc<Self>) {
         let servers = name_servers_of(&self.config.get());
         // If this fails, the name servers notice the stop a little later.
@@ -175,8 +167,6 @@ impl Replication {
         }
     }
 
-    /// Whether the in-sync set or the master is likely to change: a slave has a replication error or no master yet, or
-    /// a master has an uncommitted proposal.
     fn expects_change(&self) -> bool {
         if self.config.get().is_slave() {
             self.master.trouble().is_some() || !self.role.is_known()
@@ -185,7 +175,6 @@ impl Replication {
         }
     }
 
-    /// Turns a name server's answer into events for the role state machine.
     fn handle_answer(&self, outcome: HeartbeatOutcome, logged: &mut LoggedProblems) {
         let HeartbeatOutcome {
             server,
@@ -198,7 +187,6 @@ impl Replication {
                 header,
                 unhealthy_members,
             })) => {
-                // The verdict lists the members that the name servers find slow or unreachable.
                 if let Some(verdict) = unhealthy_members {
                     self.machine_health.set_verdict(verdict);
                 }
@@ -208,7 +196,7 @@ impl Replication {
                 if header.step_down {
                     self.role.post(Event::StepDown { epoch });
                 }
-                // Pass the state on, unless it makes this broker master while it lacks the ACL users of its set.
+                // Ignore a state that makes this broker master while it lacks the ACL users of its set.
                 if let Some(committed) = parse_committed_state(header)
                     && self.admit_election_result(&committed)
                 {
@@ -234,8 +222,6 @@ impl Replication {
         self.update_election_problem(logged);
     }
 
-    /// Derives from the latest replies why this broker cannot take part in elections, if so, and publishes and logs
-    /// that.
     fn update_election_problem(&self, logged: &mut LoggedProblems) {
         let is_silent = |server: &String| logged.replies.get(server) == Some(&Reply::NoAnswer);
         let problem = if name_servers_of(&self.config.get()).iter().all(is_silent) {
@@ -258,8 +244,7 @@ impl Replication {
         }
     }
 
-    /// Sends a heartbeat to each of `servers`. `leaving` announces that this broker stops. Returns a future for each
-    /// outcome.
+    /// `leaving` announces that this broker stops.
     async fn send_heartbeats(
         &self,
         servers: &[String],
@@ -280,7 +265,6 @@ impl Replication {
         };
         let is_master = phase == Phase::Leading && !self.config.get().is_slave();
         self.slaves.set_slow(self.machine_health.slow_members());
-        // A master proposes an in-sync set: its own id and those of its slaves, with the version of the set to replace.
         let proposal = is_master.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let local_id = std::iter::once(self.identity.id);
@@ -321,7 +305,6 @@ impl Replication {
                 (MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval).max(MIN_SILENCE_MS)
                     as i64
             }),
-            // The measurements from which the name servers detect slow or unreachable members.
             health: self.health_sample(),
         };
         let sent_ms = self.clock.now_ms();

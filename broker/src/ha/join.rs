@@ -5,9 +5,6 @@
 //! 3. The master describes its commit log in `MasterLog`, and `join` returns. Instead the master may send `Refuse`, or
 //!    `Restore` if it must first copy the end of its log back from a slave after a power cut.
 //! 4. The caller of `join` compares the logs, and requests an offset with `StartAt`. The master registers the slave.
-//!
-//! Both sides exchange *epochs*, the numbered terms of masters. The store's `take_part` returns its replication state
-//! (its id, its epochs and the last saved in-sync members), and creates that state on first use.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::IoSlice;
@@ -32,7 +29,6 @@ use super::{Replication, blocking};
 /// never does, so after this time the slave assumes the latter.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error(transparent)]
@@ -63,8 +59,7 @@ fn random_challenge() -> Challenge {
 }
 
 impl Replication {
-    /// Performs the slave's side of the handshake. Returns the master's description of its log, or `None` for a
-    /// RocketMQ 4.9.8 master, which waits for an offset.
+    /// Returns `None` for a RocketMQ 4.9.8 master, which waits for an offset.
     pub(super) async fn join(
         self: &Arc<Self>,
         stream: &mut LogStream,
@@ -87,8 +82,6 @@ impl Replication {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
-        // The broker's metadata is rebuilt from a snapshot in the log. If this slave has a log but no snapshot in it,
-        // it asks the master to write a new one.
         let ha = self.clone();
         let (epoch_state, needs_snapshot) = blocking(move || {
             let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
@@ -126,8 +119,7 @@ impl Replication {
         }
     }
 
-    /// Performs the master's side of the handshake. Returns the slave's start offset and its account. A refused slave
-    /// is sent the reason.
+    /// Returns the slave's start offset and its account. A refused slave is sent the reason.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
@@ -141,8 +133,6 @@ impl Replication {
         admitted
     }
 
-    /// Authenticates the slave, checks that this master may serve it, describes the log, and registers the slave at the
-    /// offset that it requests.
     async fn shake_hands(
         &self,
         peer: SocketAddr,
@@ -224,7 +214,6 @@ impl Replication {
         send(writer, &Frame::MasterLog(master_log)).await?;
         let start_offset = match frames.next(reader, self.timings.handshake_step).await? {
             Frame::StartAt(at) => at,
-            // The slave has acknowledged messages from this offset on that this master's log lacks.
             Frame::LacksConfirmed(at) => {
                 may_block(|| self.handle_missing_confirmed_records(peer, at));
                 return Err(ConnectionError::Closed.into());
@@ -250,7 +239,6 @@ impl Replication {
         Ok((start_offset, account))
     }
 
-    /// The range and the epochs of this broker's log.
     pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {
         let store = self.store.clone();
         let log = self.store.log();
@@ -267,7 +255,6 @@ impl Replication {
         })
     }
 
-    /// Checks account, role, broker name and file size. The error tells the slave why it is refused.
     fn validate_join(
         &self,
         peer: SocketAddr,

@@ -1,12 +1,8 @@
 //! Detects faults of this broker's machine: its disk hangs or is slow, or its slaves could not reach it.
 //!
-//! The broker itself notices a hung disk. The other faults are found by comparing the members of a broker set (a master
-//! and its slaves):
-//!
-//! 1. Each member puts a `health_sample` into its heartbeats to the name servers.
-//! 2. The name servers answer with a *verdict*: the ids of the slow and the unreachable members (`set_verdict`).
-//! 3. `machine_fault` looks for this broker's id in the verdict, and `check_machine_health` reacts when the result
-//!    changes.
+//! The broker itself notices a hung disk. The other faults are found by comparing the members of the set. Each puts a
+//! `health_sample` into its heartbeats, and the name servers answer with a *verdict*: the ids of the slow and the
+//! unreachable members.
 //!
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
@@ -30,7 +26,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// sends no verdicts.
 const VERDICT_TTL: Duration = Duration::from_secs(10);
 
-/// What is wrong with a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MachineFault {
     HungDisk,
@@ -43,7 +38,6 @@ pub(crate) enum MachineFault {
 pub(crate) struct MachineHealth {
     /// The name servers' last verdict, and the [`boot_time`] of its arrival.
     verdict: Mutex<Option<(UnhealthyMembers, Duration)>>,
-    /// What the last check has found.
     last_fault: Mutex<Option<MachineFault>>,
 }
 
@@ -59,7 +53,6 @@ impl MachineHealth {
         }
     }
 
-    /// The `brokerId`s of the members with slow disks.
     pub(super) fn slow_members(&self) -> Vec<i64> {
         self.read_verdict(|verdict| verdict.slow.clone())
     }
@@ -80,9 +73,8 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// The measurements for the heartbeat to the name servers: whether this is an *isolated* master (it needs a slave,
-    /// and holds a lease from none), how long the disk has been stalled, and the recent fsync times. The times are
-    /// included only with `SYNC_FLUSH`, where sends wait for them.
+    /// An *isolated* master needs a slave, and holds a lease from none. The fsync times are included only with
+    /// `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
@@ -115,7 +107,6 @@ impl Replication {
         })
     }
 
-    /// The cause and the remedy of a fault, for the health report and the log.
     pub(crate) fn describe_fault(&self, fault: MachineFault) -> Problem {
         let root = self.config.get().store.store_path_root_dir.clone();
         let disk = format!(
@@ -160,9 +151,9 @@ impl Replication {
         if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // Decide whether a hung disk must make the store refuse writes. If masters are elected, it must, so that
-        // producers look for the new master. With `ASYNC_FLUSH` it must too, because sends do not wait for the disk. In
-        // the remaining case, producers already get a flush timeout.
+        // If masters are elected, a hung disk must make the store refuse writes, so that producers look for the new
+        // master. With `ASYNC_FLUSH` it must too, because sends do not wait for the disk. In the remaining case,
+        // producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
@@ -178,8 +169,7 @@ impl Replication {
         }
     }
 
-    /// Runs the check until the broker stops. It needs its own thread, because a frozen disk blocks the runtime's
-    /// workers.
+    /// The check needs its own thread, because a frozen disk blocks the runtime's workers.
     pub(crate) async fn watch_machine_health(self: Arc<Self>) {
         let (_guard, ticks) = blocking_ticks(CHECK_INTERVAL);
         let replication = self.clone();

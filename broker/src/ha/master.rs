@@ -1,5 +1,5 @@
-//! What a slave knows about its master: the addresses, its capabilities, and the state of the replication connection.
-//! The replication tasks write this state; health checks and request forwarding read it.
+//! What a slave knows about its master. The replication tasks write this state; health checks and request forwarding
+//! read it.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -14,7 +14,6 @@ use crate::base::{Mutex, RegistrationAnswer};
 
 use super::status::Progress;
 
-/// The reason reported while a slave cannot replicate because it does not know its master's address.
 pub(super) const NO_MASTER: &str = "no name server has told this slave where its master is";
 
 /// Addresses of a master.
@@ -31,8 +30,7 @@ pub struct MasterAddresses {
 pub struct Master {
     /// `haMasterAddress`. Cleared once this broker has been master itself.
     configured_address: Mutex<Option<String>>,
-    /// Whether the master from which this broker last replicated writes its metadata changes to the commit log (the
-    /// "journal"). `None` until this broker has replicated from a master.
+    /// Whether the last master writes a journal. `None` until this broker has replicated from a master.
     pub(super) has_journal: watch::Sender<Option<bool>>,
     addresses: watch::Sender<Option<MasterAddresses>>,
     is_unreachable: watch::Sender<bool>,
@@ -42,7 +40,6 @@ pub struct Master {
     pub(super) authorizing_master: Mutex<Option<String>>,
     /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
     pub(super) append_lock: tokio::sync::Mutex<()>,
-    /// Offset of the last record that arrived corrupt.
     last_corrupt_offset: AtomicI64,
     /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
     connection: watch::Sender<Option<Result<(), String>>>,
@@ -55,7 +52,6 @@ pub struct Master {
     pub(super) leaving: CancellationToken,
     /// Whether the connected master lets a stopping slave ask to be removed from the in-sync replicas.
     pub(super) supports_leave: watch::Sender<bool>,
-    /// The tasks that copy from the master.
     pub(super) copy_tasks: TaskTracker,
 }
 
@@ -89,7 +85,6 @@ impl Master {
         }
     }
 
-    /// Uses the addresses from `mqadmin electMaster`.
     pub(super) fn with_addresses(addresses: MasterAddresses) -> Self {
         Self {
             is_unreachable: watch::Sender::new(false),
@@ -98,7 +93,7 @@ impl Master {
         }
     }
 
-    /// Clears what is known about the previous master. Called when this broker is demoted.
+    /// Called when this broker is demoted.
     pub(super) fn forget(&self) {
         *self.configured_address.lock() = None;
         self.addresses.send_replace(None);
@@ -112,7 +107,7 @@ impl Master {
         *self.has_journal.borrow() == Some(true)
     }
 
-    /// Sets the addresses of the elected master. Returns whether they changed.
+    /// Returns whether the addresses changed.
     pub(super) fn set_addresses(&self, elected: &MasterAddresses) -> bool {
         let is_new = self.addresses.send_if_modified(|addresses| {
             addresses.replace(elected.clone()).as_ref() != Some(elected)
@@ -121,8 +116,7 @@ impl Master {
         is_new
     }
 
-    /// Reads the master's addresses from a name server's answer to a registration. Ignores an answer that still names
-    /// this broker (`local_address`).
+    /// Ignores an answer that still names this broker (`local_address`).
     pub(crate) fn update_from_registration(
         &self,
         answer: &RegistrationAnswer,
@@ -143,7 +137,6 @@ impl Master {
         self.set_addresses(&MasterAddresses { log, clients });
     }
 
-    /// Recomputes `is_unreachable`: true while replication fails or the master's addresses are unknown.
     fn update_reachability(&self) {
         self.is_unreachable.send_modify(|is_unreachable| {
             // Refresh the time on every call while the master is reachable. During an outage it then stays at the
@@ -155,7 +148,6 @@ impl Master {
         });
     }
 
-    /// For how long this slave has had no master that it can reach.
     pub(crate) fn unreachable_for(&self) -> Duration {
         let is_unreachable = *self.is_unreachable.borrow();
         if is_unreachable {
@@ -177,13 +169,11 @@ impl Master {
         self.has_journal.borrow().is_some() && self.authorizing_master.lock().is_none()
     }
 
-    /// Subscribes to whether this slave is without a reachable master.
     pub(crate) fn watch_unreachable(&self) -> watch::Receiver<bool> {
         self.is_unreachable.subscribe()
     }
 
-    /// Records that the record at `at` arrived corrupt. Returns whether it did so last time too, which means that the
-    /// master's copy is corrupt.
+    /// Returns whether the same record arrived damaged last time too, which means that the master's copy is damaged.
     pub(super) fn record_corruption(&self, at: i64) -> bool {
         self.last_corrupt_offset.swap(at, Ordering::Relaxed) == at
     }
@@ -223,7 +213,6 @@ impl Master {
         let _ = connection.wait_for(|state| *state == Some(Ok(()))).await;
     }
 
-    /// Subscribes to changes of the addresses.
     pub(super) fn watch_addresses(&self) -> watch::Receiver<Option<MasterAddresses>> {
         self.addresses.subscribe()
     }

@@ -1,32 +1,12 @@
-//! Replication and failover within a broker set: a master and its slaves, its *members* (`HAService` and
-//! `SlaveSynchronize` of RocketMQ 4.9.8). A slave copies the commit log of its master byte by byte. Besides messages,
-//! that log has the *journal*, the records of metadata changes, from which the slave builds its tables of topics,
-//! groups and offsets. This file has the shared state, `Replication`, and helpers that read the log.
+//! Replication and failover within a broker set (`HAService` and `SlaveSynchronize` of RocketMQ 4.9.8). A slave copies
+//! the commit log of its master byte by byte.
 //!
-//! | module | what |
-//! |---|---|
-//! | `plain` | the replication protocol of RocketMQ 4.9.8, as pure functions |
-//! | `frame` | the replication protocol between mini-MQ brokers, as pure functions |
-//! | `exchange`, `join` | socket I/O for frames; the handshake |
-//! | `port` | the port from which slaves copy the log |
-//! | `feed` | a master sends the log to its slaves |
-//! | `master` | a slave's master: its addresses and state |
-//! | `range` | decides from which offset a slave copies, and whether both logs match |
-//! | `follow` | a slave's loop that connects to its master and retries |
-//! | `copy` | a slave receives the log over one connection |
-//! | `confirmed` | keeps a slave from truncating records that were confirmed as replicated |
-//! | `repair_sources`, `repair` | find a copy of a corrupt part of the log; repair it at run time |
-//! | `restore` | a master gets back from a slave what a power cut has removed |
-//! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
-//! | `slave_access` | whether a slave may copy the log |
-//! | `users` | slaves get their master's users and policies |
-//! | `status` | the state of replication for operators |
-//! | `machine_health` | whether this broker's disk hangs or is slow |
-//! | `role` | whether this broker is master or slave: a pure state machine |
-//! | `transition` | executes the actions of the state machine |
-//! | `role_files` | persists a role that an admin command has assigned |
-//! | `heartbeat`, `promotion` | role events from name servers, and from `mqadmin electMaster` |
-//! | `forwarding` | whether a former master forwards requests |
+//! A master's side starts in `feed`, and a slave's in `follow` and `copy`. They speak `frame`, or `plain` with
+//! RocketMQ. The state machine in `role` decides which of the two a broker is, and `transition` executes its actions.
+//!
+//! A *handover* is a planned transfer of the master role, and a *promotion* is an operator's command that makes a slave
+//! master. An epoch's number jumps to a new *generation* when an operator accepts a loss of messages, by a promotion or
+//! a forced or unclean election. Records that a slave truncates are *quarantined*: saved in a separate file.
 
 mod confirmed;
 mod copy;
@@ -91,8 +71,7 @@ pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
-/// A master that the name servers have elected holds a lease, which each acknowledgement from a slave renews. This is
-/// how many renewals a slave sends within one lease duration.
+/// How many acknowledgements a slave sends within one lease.
 const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.
@@ -113,9 +92,7 @@ pub(crate) struct Replication {
     pub(crate) forwarding: Arc<Forwarding>,
     pub(crate) registration: Arc<Registration>,
     pub(crate) metadata: Arc<Metadata>,
-    /// The service for delayed, timed and uncommitted transactional messages.
     pub(crate) waiting: Arc<Waiting>,
-    /// The service for consumer offsets.
     pub(crate) positions: Arc<Positions>,
     pub(crate) peers: Arc<dyn Peers>,
     /// The credentials with which this broker authenticates to other servers.
@@ -123,7 +100,7 @@ pub(crate) struct Replication {
     pub(crate) access: Option<Arc<AccessControl>>,
     /// `None` if ACL 2.0 is off.
     pub(crate) users: Option<Arc<ReplicatedUsers>>,
-    /// Why a corrupt part of the log is not repaired yet.
+    /// Why a damaged part of the log is not repaired yet.
     pub(crate) repair_problem: Mutex<Option<String>>,
     pub(crate) restore_offers: restore::RestoreOffers,
     pub(crate) machine_health: machine_health::MachineHealth,
@@ -133,13 +110,12 @@ pub(crate) struct Replication {
     pub(crate) tasks: TaskTracker,
 }
 
-/// The epochs of a store's log. A store that was never replicated has none.
+/// A store that was never replicated has no epochs.
 pub(crate) fn epochs_of(store: &Store) -> Vec<Epoch> {
     let epoch_state = store.log_store().epochs();
     epoch_state.map_or_else(Vec::new, |epoch_state| epoch_state.epochs)
 }
 
-/// Runs disk I/O on a thread for blocking work.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
@@ -155,8 +131,6 @@ async fn read_log(
     let from = PhysicalOffset(at);
     let end = log.max_offset().min(log.next_file_start(from));
     let len = usize::try_from((end.get() - at).min(max_len)).unwrap_or(0);
-    // First try without blocking (`false`). If the bytes have to come from the disk, repeat the read on a blocking
-    // thread.
     let read = match log.read(from, len, false)? {
         LogRead::WouldWait => {
             let log = log.clone();
@@ -171,7 +145,7 @@ async fn read_log(
 }
 
 /// Like [`read_log`], but returns zeros for unreadable bytes. Only for a receiver that validates the records, and so
-/// notices the corruption.
+/// notices the damage.
 async fn read_log_or_zeros(
     log: &Arc<CommitLog>,
     at: i64,

@@ -7,13 +7,11 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::frame::Greeting;
 
-/// Length of a block's head.
 pub(super) const HEAD_LEN: usize = 12;
 
 /// The maximum payload of a block. With its head it has to fit the 4 MiB receive buffer of a Java slave.
 pub(super) const MAX_BLOCK_LEN: usize = (4 << 20) - HEAD_LEN;
 
-/// The head of a block with `len` bytes of the log from offset `at` on.
 pub(super) fn encode_head(at: i64, len: usize) -> [u8; HEAD_LEN] {
     let mut head = [0; HEAD_LEN];
     let (offset, length) = head.split_at_mut(8);
@@ -22,10 +20,8 @@ pub(super) fn encode_head(at: i64, len: usize) -> [u8; HEAD_LEN] {
     head
 }
 
-/// Reads the offsets that a slave sends.
 #[derive(Debug, Default)]
 pub(super) struct OffsetDecoder {
-    /// Bytes of an offset that is not complete yet.
     partial: Vec<u8>,
 }
 
@@ -41,7 +37,6 @@ impl OffsetDecoder {
     }
 }
 
-/// The master's log when a slave connects.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogState {
     /// Offset of the first byte that is not deleted.
@@ -78,7 +73,6 @@ pub(crate) enum BadOffset {
     MayHaveDiverged { requested: i64, end_at_start: i64 },
 }
 
-/// The offset at which to start sending the log to a slave whose first reported offset is `requested`.
 pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffset> {
     let LogState {
         first,
@@ -104,7 +98,6 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
     }
 }
 
-/// Reads the blocks that a master sends.
 #[derive(Debug, Default)]
 pub(super) struct BlockDecoder {
     /// Offset of the next byte of the current block, and how many bytes of it are missing.
@@ -119,7 +112,6 @@ pub(super) struct LogChunk {
     pub(super) bytes: Bytes,
 }
 
-/// The received bytes cannot be the head of a block.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadBlock {
     #[error("what answers there is not a master: it announces {len} bytes of a log at offset {at}")]
@@ -129,8 +121,7 @@ pub(super) enum BadBlock {
 }
 
 impl BlockDecoder {
-    /// Takes the next part of the log out of the received bytes; `None`: more bytes have to arrive first. A long block is
-    /// returned in several parts.
+    /// `None` if more bytes have to arrive first. A long block is returned in several parts.
     pub(super) fn next(&mut self, received: &mut BytesMut) -> Result<Option<LogChunk>, BadBlock> {
         let is_at_block_start = self.remaining == 0;
         if is_at_block_start {

@@ -18,10 +18,9 @@ use crate::config::{BrokerConfig, BrokerRole};
 
 use super::Replication;
 
-/// How long another broker may take to release its HA port.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The HA port of a broker whose clients use `port`. If `listenPort` is 0 (any free port), so is the HA port.
+/// If `listenPort` is 0 (any free port), so is the HA port.
 pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
     if config.server.listen_port == 0 {
         0
@@ -56,7 +55,6 @@ fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     minimq_common::system::socket_without_file(&format!("minimq/port-for-slaves/{port}"))
 }
 
-/// If another mini-MQ broker holds `addr` as its HA port, asks it to release the port, and waits for the answer.
 pub(crate) async fn request_release(addr: SocketAddr) {
     let is_taken = reserve(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
     let ask = || {
@@ -97,13 +95,12 @@ pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> Uni
     }
 }
 
-/// The reason why slaves cannot connect after another broker got the port.
 pub(super) fn released_message(port: u16) -> String {
     unavailable_message(port, &"another broker on this machine uses it for clients")
 }
 
 impl Replication {
-    /// Logs why no slave can connect, and keeps the reason for `haStatus`.
+    /// Logs the reason, and keeps it for `haStatus`.
     pub(crate) fn report_no_slave_port(&self, reason: String) {
         let effect_on_sends = match self.config.get().store.broker_role {
             BrokerRole::SyncMaster => ", and sends are answered with SLAVE_NOT_AVAILABLE",

@@ -1,5 +1,5 @@
-//! Promotes a slave to master on an operator's command (`mqadmin electMaster`), in a broker set (a master and its
-//! slaves) that does not use automatic elections.
+//! Promotes a slave to master on an operator's command (`mqadmin electMaster`), in a set that does not use automatic
+//! elections.
 //!
 //! A reachable master hands over: it pauses sends, the slave catches up, the master steps down, and then the slave
 //! accepts messages. So there are never two masters, and no message is lost. An unreachable master is notified when it
@@ -23,7 +23,6 @@ use super::role::{Event, Phase};
 use super::role_files::{AssignedRole, ReplacedMaster};
 use super::transition::duplicate_master_message;
 
-/// How long another broker may take for an answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a request to a name server. It is short, because a dead name server would delay the broker's start, and
 /// the other name servers have the same routes.
@@ -33,12 +32,10 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the old master may be unreachable after it was told to step down. Releases up to 0.1.1 restart in order to
 /// step down.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause between attempts to notify an unreachable old master.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How long a starting master that finds another master waits for the request to follow it.
 const FOLLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The outcome of a promotion.
 pub(crate) struct PromotionOutcome {
     pub(crate) role: BrokerRole,
     pub(crate) log_end: i64,
@@ -46,7 +43,7 @@ pub(crate) struct PromotionOutcome {
     pub(crate) handed_over: bool,
 }
 
-/// The addresses that the name servers know for this broker set (a master and its slaves), by `brokerId`.
+/// The addresses that the name servers know for this set, by `brokerId`.
 pub(super) async fn members_of_set(
     peers: &dyn Peers,
     config: &BrokerConfig,
@@ -63,17 +60,15 @@ pub(super) async fn members_of_set(
         .collect()
 }
 
-/// The state that another broker of the set reports.
 struct PeerState {
-    /// The newest epoch (a master's term) in that broker's log; 0 if unknown.
+    /// The newest epoch in that broker's log; 0 if unknown.
     epoch: i64,
     log_end: i64,
     is_master: bool,
 }
 
 impl Replication {
-    /// Promotes this slave: checks that it is fit, takes over from the old master if that is reachable, and switches
-    /// the role. Does nothing on a master. `force` accepts the loss of messages or ACL users.
+    /// Does nothing on a master. `force` accepts the loss of messages or ACL users.
     pub(crate) async fn become_master(
         self: &Arc<Self>,
         force: bool,
@@ -109,7 +104,6 @@ impl Replication {
         }
         let elected_at_ms = self.election_time();
         let local_id = self.config.get().broker.broker_id;
-        // Find the old master's client address: the one known to replication, or else the one saved on disk.
         let old_master = self.master.places().map(|addresses| addresses.clients);
         let old_master = old_master.or_else(|| self.role.files.last_master());
         if old_master.is_none() && !force {
@@ -175,7 +169,6 @@ impl Replication {
             is_clean: handed_over,
         })
         .await?;
-        // The log end at the moment of the promotion.
         let log_end = self.slaves.end_at_start();
         Ok(PromotionOutcome {
             role,
@@ -197,7 +190,6 @@ impl Replication {
         })
     }
 
-    /// Requests the state of the broker at `address`; `None` if there is no valid answer.
     async fn fetch_peer_state(&self, address: &str) -> Option<PeerState> {
         let table = self
             .peers
@@ -215,7 +207,6 @@ impl Replication {
         })
     }
 
-    /// Pauses sends on the master, catches up with it, and tells it to step down.
     async fn take_over_from(
         self: &Arc<Self>,
         master: &str,
@@ -272,7 +263,7 @@ impl Replication {
         }
     }
 
-    /// Sends one step of the handover to the old master. Returns the end of its log.
+    /// Returns the end of the old master's log.
     pub(super) async fn send_handover_step(
         &self,
         master: &str,
@@ -304,7 +295,6 @@ impl Replication {
         })
     }
 
-    /// The other members of this broker set that the name servers know, by `brokerId`.
     async fn other_members(&self) -> BTreeMap<i64, String> {
         let mut others = members_of_set(&*self.peers, &self.config.to_arc()).await;
         others.retain(|_, address| *address != self.identity.address_in_routes(&self.config.get()));
@@ -317,7 +307,6 @@ impl Replication {
         if self.config.get().is_slave() {
             return None;
         }
-        // The master is registered with `brokerId` 0.
         let other = self.other_members().await.remove(&0)?;
         self.fetch_peer_state(&other)
             .await
@@ -353,8 +342,7 @@ impl Replication {
             let end = self.store.log().max_offset();
             let epoch_state = self.store.log_store().epochs();
             let epoch = epoch_state.map_or(0, |epoch_state| epoch_state.last_epoch(end));
-            // Compare by epoch (master term), then by length. If either epoch is unknown (0), as with an older release,
-            // compare only the lengths.
+            // If either epoch is unknown (0), as with an older release, compare only the lengths.
             let is_ahead = match other.epoch.min(epoch) {
                 0 => other.log_end > end.get(),
                 _ => (other.epoch, other.log_end) > (epoch, end.get()),
@@ -417,7 +405,6 @@ impl Replication {
     }
 }
 
-/// Why a step of the handover failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandOverError {
     #[error(transparent)]

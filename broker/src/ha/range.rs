@@ -2,8 +2,7 @@
 //! log is a prefix of the master's. On each connection:
 //!
 //! 1. `CopyStart::by_range` or `by_epochs` chooses a start before the end of the slave's log, so that the master
-//!    resends bytes that the slave already has. `by_epochs` also compares *epochs*, which only a mini-MQ master
-//!    reports: the numbered terms of masters, each with its start offset.
+//!    resends bytes that the slave already has. `by_epochs` also compares epochs, which only a mini-MQ master reports.
 //! 2. `CopyStart::compare` checks the resent bytes against the slave's. If all are equal, the slave appends what
 //!    follows.
 //! 3. If they differ, the slave needs the *first* offset of difference, to truncate its log there. A difference near
@@ -15,7 +14,6 @@ use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 use super::frame::MasterLog;
 use super::repair_sources::HEAD_LEN;
 
-/// A slave first requests this many bytes that it already has, and compares them with its own.
 pub(super) const INITIAL_COMPARE_LEN: i64 = 64 * 1024;
 
 /// A log, from the first byte that is not deleted to its end.
@@ -101,7 +99,6 @@ fn first_offset_to_request(
     // Avoid offset 0, because a RocketMQ master would then send only its last file. To copy a log from its very start,
     // the slave requests offset 1 and writes the first byte itself, which is 0 in every log.
     let lowest = local.first.max(master.first).max(1);
-    // An empty slave has nothing to compare, and requests the master's whole log.
     if local.end == 0 {
         return Ok(if master.end > 0 {
             master.first.max(1)
@@ -122,12 +119,10 @@ fn first_offset_to_request(
     Ok((local.end.min(master.end) - compare_len).max(lowest))
 }
 
-/// Whether a slave with these epochs has copied the same log as this master has.
 pub(super) fn share_an_epoch(epochs: &[Epoch], master: &MasterLog) -> bool {
     epochs.iter().any(|epoch| master.epochs.contains(epoch))
 }
 
-/// Where a slave begins to copy, and what it compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CopyStart {
     /// The slave's log when it connected.
@@ -141,7 +136,7 @@ pub(super) struct CopyStart {
     is_same_log: bool,
 }
 
-/// The offset up to which the master's log equals that of a slave with these epochs. `None` without a common epoch.
+/// The offset up to which the logs are equal. `None` without a common epoch.
 pub(super) fn common_prefix_end(
     local: LogBounds,
     epochs: &[Epoch],
@@ -218,7 +213,6 @@ impl CopyStart {
         }
     }
 
-    /// Compares bytes of both logs from offset `at` on.
     pub(super) fn compare(&self, at: i64, local: &[u8], master: &[u8]) -> Result<(), LogMismatch> {
         if local == master {
             return Ok(());

@@ -1,14 +1,8 @@
-//! A background task that repairs corrupt parts of the commit log with copies from the other members of the broker set
-//! (a master and its slaves).
+//! A background task that repairs damaged parts of the commit log with copies from the other members of the set.
 //!
 //! A reader that meets an invalid record only reports its offset. Each round verifies those reports, and the store
 //! lists the confirmed parts in `damage()`, together with those that recovery found at startup. For each part that is
-//! still *undecided*, the round looks for an intact copy, with one of three results:
-//!
-//! - `Copy`: there is one, and the log is repaired with it.
-//! - `Wait`: a member that may have one has not answered, or the local disk may yet recover. The next round tries
-//!   again.
-//! - `GiveUp`: no member has one, or the operator has set `skipDamagedRecords`. Readers skip the part.
+//! still *undecided*, the round looks for an intact copy. Readers skip a part that it gives up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +15,15 @@ use crate::base::may_block;
 use super::repair_sources::{RepairAction, RepairSources};
 use super::{Replication, blocking};
 
-/// Interval between checks for reported corruption.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Backoff after a round that has left corruption unrepaired.
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// Number of bytes verified when a slave connects. This is more than the slave receives at once.
 const VERIFY_LEN: i64 = 2 << 20;
 /// How long a connecting slave waits for a repair. The wait is bounded, because a set that is short of replicas needs
-/// the slave more than the corrupt record.
+/// the slave more than the damaged record.
 const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Replication {
-    /// Runs repair rounds until the broker stops.
     pub(crate) async fn run_repair_loop(self: Arc<Self>) {
         let rounds = async {
             loop {
@@ -53,18 +44,17 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Called on a master when a slave connects. A slave checks the records that it receives, and after a corrupt one
+    /// Called on a master when a slave connects. A slave checks the records that it receives, and after a damaged one
     /// reconnects at an offset a little before it. So the master verifies its log from the slave's start offset `from`
-    /// on, and waits briefly for any repair, in order not to send the same corrupt record again.
+    /// on, and waits briefly for any repair, in order not to send the same damaged record again.
     pub(super) async fn repair_for_slave(&self, from: i64) {
-        // Recent bytes are sent from memory, so corruption on the disk cannot affect them.
+        // Recent bytes are sent from memory, so damage on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
             return;
         }
         let store = self.store.clone();
-        // An error can be ignored: the slave checks the records too, and reports any corruption.
+        // An error can be ignored: the slave checks the records too, and reports any damage.
         let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
-        // Wait until each corrupt part that the slave will read is repaired or given up.
         let is_ahead = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
@@ -81,12 +71,10 @@ impl Replication {
         let _ = tokio::time::timeout(SLAVE_WAIT_TIMEOUT, decided).await;
     }
 
-    /// Runs one repair round. Returns a message for the operator if corruption remains.
+    /// Returns a message for the operator if damage remains.
     async fn repair_round(&self) -> Result<Option<String>, StoreError> {
         let corruption = self.store.log_store().damage();
-        // Forget corruption in files that retention has deleted.
         corruption.remove(&(0..self.store.log().min_offset().get()));
-        // Verify the offsets at which readers have reported an invalid record.
         if corruption.has_reports() {
             let store = self.store.clone();
             blocking(move || internal::check_reports(&store)).await?;
@@ -125,8 +113,8 @@ impl Replication {
                 }
                 RepairAction::Wait(reason) => problem = problem.or(Some(reason)),
                 RepairAction::GiveUp => {
-                    // The part may hold records of metadata changes (topics, offsets and so on), which a restart could
-                    // no longer replay. The changes are still in memory, so write a full snapshot of the metadata.
+                    // The part may hold journal records, which a restart could no longer replay. Their changes are
+                    // still in memory, so write a snapshot.
                     self.log.request_snapshot();
                     may_block(|| internal::give_up(&self.store, &part))?;
                 }

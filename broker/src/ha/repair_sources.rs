@@ -1,7 +1,6 @@
-//! Decides how to handle a corrupt part of the commit log, at startup or while running: copy it from another member of
-//! the broker set (a master and its slaves), wait for a member, or give up its messages. Copying works because all
-//! members have the same bytes at the same offsets, except for a tail that was never fully replicated. *Routes* are the
-//! members' addresses by broker id, as currently registered at the name servers.
+//! Decides how to handle a damaged part of the commit log, at startup or while running: copy it from another member of
+//! the set, wait for a member, or give up its messages. Copying works because all members have the same bytes at the
+//! same offsets, except for a tail that was never fully replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,17 +23,14 @@ use crate::log::records::read_bytes;
 use super::epochs_of;
 use super::promotion::members_of_set;
 
-/// How long a member may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of bytes copied at once.
 pub(crate) const MAX_REPAIR_LEN: i64 = 64 << 20;
 /// Length of the prefix of a record that contains its offset, checksum and timestamps.
 pub(super) const HEAD_LEN: i64 = 64;
-/// To verify that a member has the same log, the records at these distances after a corrupt part are compared. Several
-/// are tried, because near records may be corrupt in the member's log too, and far records may be missing.
+/// To verify that a member has the same log, the records at these distances after a damaged part are compared. Several
+/// are tried, because near records may be damaged in the member's log too, and far records may be missing.
 const PROBE_DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 
-/// What to do about a corrupt part.
 pub(crate) enum RepairAction {
     Copy(IntactCopy),
     /// Try again later. The string explains the problem to the operator.
@@ -42,7 +38,7 @@ pub(crate) enum RepairAction {
     GiveUp,
 }
 
-/// Intact records that replace all or some of a corrupt part.
+/// Intact records that replace all or some of a damaged part.
 pub(crate) struct IntactCopy {
     pub(crate) patch: Patch,
     /// The broker that sent the records. `None` if they are readable in the local log again.
@@ -66,14 +62,12 @@ impl std::fmt::Display for IntactCopy {
     }
 }
 
-/// The result of asking all members for a copy of a corrupt part.
 struct SearchResult {
     best: Option<IntactCopy>,
     /// The addresses of the members that answered, but have no usable copy.
     without_copy: BTreeSet<String>,
 }
 
-/// The brokers that may have the same log.
 pub(crate) struct RepairSources<'a> {
     config: &'a BrokerConfig,
     peers: &'a dyn Peers,
@@ -118,7 +112,7 @@ fn configured_members(
 }
 
 impl<'a> RepairSources<'a> {
-    /// Looks up the members at the name servers. `local_address` is `None` during startup, when it is not known yet.
+    /// `local_address` is `None` during startup, when it is not known yet.
     pub(crate) async fn find(
         config: &'a BrokerConfig,
         peers: &'a dyn Peers,
@@ -156,8 +150,7 @@ impl<'a> RepairSources<'a> {
         }
     }
 
-    /// Restricts later searches to the members that answer now, and whose last record was written in this epoch (master
-    /// term).
+    /// Restricts later searches to the members that answer now, and whose last record was written in this epoch.
     pub(crate) async fn retain_in_epoch(&mut self, epoch: i64) {
         let peers = self.peers;
         let if_in_epoch = async |address: String| {
@@ -178,7 +171,7 @@ impl<'a> RepairSources<'a> {
             return RepairAction::Copy(local);
         }
         let requested = match part.state {
-            // Recovery has truncated the log at this part, without seeing where the corruption ends. So request as much
+            // Recovery has truncated the log at this part, without seeing where the damage ends. So request as much
             // as possible.
             DamageState::LostEnd => corrupt_range.start..corrupt_range.start + MAX_REPAIR_LEN,
             _ => corrupt_range.clone(),
@@ -215,7 +208,6 @@ impl<'a> RepairSources<'a> {
         self.search(part).await.best
     }
 
-    /// Asks one member after the other for `part`, and keeps the longest copy. Stops at a complete copy.
     async fn search(&mut self, part: &Range<i64>) -> SearchResult {
         let mut best: Option<IntactCopy> = None;
         let mut without_copy = BTreeSet::new();
@@ -271,8 +263,8 @@ impl<'a> RepairSources<'a> {
         let Some(mut run) = may_block(|| first_intact_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
-        // The part lies beyond the local log's end, so the patch is appended. Include any corrupt bytes before the
-        // intact records: recovery can skip a corrupt record, but not an unwritten gap.
+        // The part lies beyond the local log's end, so the patch is appended. Include any damaged bytes before the
+        // intact records: recovery can skip a damaged record, but not an unwritten gap.
         if part.start >= log.max_offset().get() {
             run.start = 0;
         }
@@ -351,7 +343,6 @@ impl<'a> RepairSources<'a> {
     }
 }
 
-/// The prefix of `part` that is copied in one step.
 fn first_chunk(part: &Range<i64>) -> Range<i64> {
     part.start..part.end.min(part.start + MAX_REPAIR_LEN)
 }

@@ -35,19 +35,16 @@ const OFFER_WINDOW: Duration = Duration::from_secs(3);
 /// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every 5 s.
 const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The logs that slaves have offered to their master to restore from.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreOffers {
-    /// The best offer so far, and the connection to its slave.
     best: Mutex<Option<(MasterLog, LogStream)>>,
     /// Held by the task that collects offers and then copies, or that prepares a restart in order to restore.
     pub(super) restoring: tokio::sync::Mutex<()>,
-    /// When the wait for the first offer began.
     awaited_since: OnceLock<Instant>,
 }
 
-/// Returns the sort key of an offer: (its last epoch, its end offset), where an epoch is one master's term. The epoch
-/// counts first, because a longer log of an older epoch ends with messages that were never acknowledged.
+/// Returns the sort key of an offer: its last epoch and its end offset. The epoch counts first, because a longer log of
+/// an older epoch ends with messages that were never acknowledged.
 ///
 /// `local` is (the master's epochs, its log end). Returns `None` unless the master's log is a proper prefix of the
 /// slave's.
@@ -76,7 +73,6 @@ impl Replication {
             tracing::warn!(
                 "no slave has offered its log after the power cut: this master goes on with what it has"
             );
-            // Marking the log as intact makes `must_restore` false.
             self.store.log_store().note_intact()?;
         }
         Ok(())
@@ -92,8 +88,7 @@ impl Replication {
         log_store.note_intact()?;
         let mut members = self.slaves.in_sync_members();
         members.sort_by_key(|member| member.broker_id);
-        // Do not save an empty or unchanged set. A master without slaves acknowledges nothing, so the last saved set
-        // still has everything.
+        // A master without slaves acknowledges nothing, so the last saved set still has everything.
         if members.is_empty()
             || log_store
                 .epochs()
@@ -145,7 +140,6 @@ impl Replication {
         Ok(())
     }
 
-    /// Appends what the slave has beyond the local log, with the copy loop that slaves normally run.
     async fn copy_back(&self, slave_log: MasterLog, stream: LogStream) -> Result<(), CopyError> {
         let MasterLog {
             first, end, epochs, ..

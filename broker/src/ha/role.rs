@@ -1,7 +1,6 @@
 //! The state machine that decides whether this broker is master or slave, both for roles from the configuration and for
 //! roles that the name servers elect. It performs no I/O and reads no clock: it takes an `Event` and returns the
-//! `Action`s that the caller has to execute. Each election begins a higher *epoch*. The *journal* is the sequence of
-//! metadata changes in the commit log.
+//! `Action`s that the caller has to execute.
 //!
 //! ```text
 //!              elected                    lease over
@@ -14,7 +13,7 @@
 //! The usual sequences of events are:
 //!
 //! * Failover with elections: `Committed` names this slave as master. It stops replicating, notifies the old master
-//!   (which gets `Replaced`), and leads at the first `Tick` after the lease described below has ended.
+//!   (which gets `Replaced`), and leads at the first `Tick` after the lease has ended.
 //! * Planned handover with elections: `StepDown` blocks the master's writes. At `Drained` it becomes a slave, and the
 //!   name servers elect again.
 //! * Handover with configured roles (`mqadmin electMaster`): the master gets `Pause`, and the slave catches up. Then
@@ -25,8 +24,8 @@
 //! involves the name servers:
 //!
 //! * The old master needs the acknowledgements of all in-sync brokers, and the new master was one of them.
-//! * Each acknowledgement grants the master a lease: the slave does not become master before it ends. A master refuses
-//!   messages when one of its leases is about to expire.
+//! * A slave does not become master before its lease ends, and a master refuses messages when one of its leases is
+//!   about to expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +39,7 @@ use super::role_files::AssignedRole;
 /// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
 const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
-/// The state of a broker set (a master and its slaves) that the name servers have committed through Raft.
+/// The state of a set that the name servers have committed through Raft.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommittedSetState {
     pub(super) epoch: i64,
@@ -68,10 +67,8 @@ pub(super) enum Phase {
     Leaving,
 }
 
-/// An input of the state machine.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// Time has passed.
     Tick,
     /// A name server has sent the committed state. The caller must first persist the epoch that `unsaved_epoch`
     /// returns.
@@ -106,8 +103,7 @@ pub(crate) enum Event {
     },
 }
 
-/// An output of the state machine, to be executed in order. If an action fails, the broker restarts and finds its role
-/// as after a crash.
+/// Actions are executed in order. If an action fails, the broker restarts and finds its role as after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Write the buffered metadata changes to the journal, then refuse messages and changes. Holds the successor's
@@ -116,7 +112,6 @@ pub(super) enum Action {
     UnblockWrites,
     /// Wait briefly until the slaves have the end of the log; then [`Event::Drained`].
     Drain,
-    /// Save a role that a command has assigned.
     Save(AssignedRole),
     /// Become a slave without a master. The slaves are released from their leases.
     Demote,
@@ -143,12 +138,10 @@ pub(super) enum Action {
     },
 }
 
-/// The role of one broker.
 #[derive(Debug)]
 pub(super) struct RoleMachine {
     /// `brokerId` of the configuration.
     id: i64,
-    /// Whether name servers elect the master.
     uses_elections: bool,
     phase: Phase,
     /// The election that gave this broker its role: the epoch, or with configured roles the timestamp. 0: none.
@@ -156,9 +149,8 @@ pub(super) struct RoleMachine {
     /// The newest epoch that this broker has seen, including before its last restart.
     newest_epoch: i64,
     committed: CommittedSetState,
-    /// End of the lease granted to the master. This broker does not become master before then.
+    /// End of the lease granted to the master.
     lease_ends: Option<Duration>,
-    /// Until when this broker asks not to be elected.
     declines_election_until: Duration,
     /// Whether the log has everything that this broker has acknowledged. A power cut makes this false.
     is_intact: bool,
@@ -212,7 +204,6 @@ impl RoleMachine {
         self.term
     }
 
-    /// The in-sync set in the last committed state that this broker has received.
     pub(super) fn in_sync(&self) -> &BTreeSet<i64> {
         &self.committed.in_sync
     }
@@ -221,7 +212,6 @@ impl RoleMachine {
         self.uses_elections
     }
 
-    /// Whether this broker has just stepped down, so that another broker should be elected.
     pub(super) fn declines_election(&self, now: Duration) -> bool {
         now < self.declines_election_until
     }
@@ -231,8 +221,8 @@ impl RoleMachine {
         self.is_intact = is_intact;
     }
 
-    /// Grants the master a lease; called before an acknowledgement is sent. This may shorten a lease that was granted
-    /// to an earlier master. That is safe, because the current master began only after the earlier ones had stopped.
+    /// Called before an acknowledgement is sent. This may shorten a lease that was granted to an earlier master. That
+    /// is safe, because the current master began only after the earlier ones had stopped.
     pub(super) fn grant_lease(&mut self, until: Duration) {
         if self.uses_elections {
             assert!(!self.is_master(), "a master acknowledges to nobody");
@@ -261,7 +251,6 @@ impl RoleMachine {
         (self.should_apply(committed) && committed.epoch > self.term).then_some(committed.epoch)
     }
 
-    /// The event that demotes this master, if the name servers have elected another broker since.
     pub(super) fn demotion_event(&self, committed: &CommittedSetState) -> Option<Event> {
         let epoch = self
             .unsaved_epoch(committed)
@@ -298,7 +287,7 @@ impl RoleMachine {
         is_newer && !is_epoch_used
     }
 
-    /// Returns what has to be done. An error says why a request of another broker is refused; nothing has changed then.
+    /// An error says why a request of another broker is refused; nothing has changed then.
     pub(super) fn step(
         &mut self,
         event: Event,
@@ -311,8 +300,6 @@ impl RoleMachine {
         } else {
             self.step_configured(event, now)?
         };
-        // Check the invariants: `Lead` is emitted exactly when the broker becomes master, and `Demote` whenever it
-        // stops being master.
         assert!(self.newest_epoch >= newest_epoch, "no epoch is forgotten");
         let has = |predicate: fn(&Action) -> bool| actions.iter().any(predicate);
         assert_eq!(
@@ -402,8 +389,6 @@ impl RoleMachine {
         !self.is_intact && (may_predate_loss || committed.in_sync.len() > 1)
     }
 
-    /// Adopts a newer state from the name servers. If it elects this broker, prepares to lead; otherwise steps down if
-    /// necessary, and follows the elected master.
     fn apply_committed(&mut self, committed: CommittedSetState) -> Vec<Action> {
         let elects_this_broker = self.elects_this_broker(&committed);
         if elects_this_broker
@@ -589,7 +574,6 @@ mod tests {
         }
     }
 
-    /// The election of broker 0 as the only member in sync.
     fn alone(epoch: i64) -> Event {
         Event::Committed(CommittedSetState {
             epoch,

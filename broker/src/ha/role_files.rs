@@ -1,6 +1,6 @@
-//! The files that persist a broker's role, its last master, and the name of its broker set (a master and its slaves).
-//! `config/role.properties` has the role that `mqadmin electMaster` assigned. It overrides the configured `brokerRole`
-//! and `brokerId`, until the configuration matches it.
+//! The files that persist a broker's role, its last master, and the name of its set. `config/role.properties` has the
+//! role that `mqadmin electMaster` assigned. It overrides the configured `brokerRole` and `brokerId`, until the
+//! configuration matches it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -24,7 +24,6 @@ const ROLE_FILE_HEADER: &str = "# Written by mqadmin electMaster. It counts more
 # To have those count again, delete this file while the broker is stopped.
 ";
 
-/// Why a role cannot be loaded or saved.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoleError {
     #[error("cannot read {path}: {source}")]
@@ -55,13 +54,11 @@ pub(crate) enum RoleError {
     },
 }
 
-/// A role that `mqadmin electMaster` assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AssignedRole {
     /// Time of the election, ms since 1970. Of two masters, the later one wins.
     pub(crate) elected_at_ms: i64,
     pub(crate) role: BrokerRole,
-    /// `brokerId`.
     pub(crate) id: i64,
     /// On a slave: the master's addresses, until name servers report others.
     pub(crate) master: Option<MasterAddresses>,
@@ -69,7 +66,6 @@ pub(crate) struct AssignedRole {
     pub(crate) replaced: Option<ReplacedMaster>,
 }
 
-/// A master that an election has replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplacedMaster {
     /// Where clients reach it.
@@ -150,7 +146,6 @@ fn read_set_name(path: &Path) -> Option<String> {
     file.get("brokerName").map(str::to_owned)
 }
 
-/// The master that a slave copied last.
 #[derive(Debug, PartialEq, Eq)]
 struct LastMaster {
     /// The slave inherits this `brokerRole` when it is promoted.
@@ -170,14 +165,12 @@ impl LastMaster {
     }
 }
 
-/// The paths of the role files, and their cached content.
 #[derive(Debug)]
 pub(crate) struct RoleFiles {
     role_path: PathBuf,
     /// `brokerRole` and `brokerId` of the configuration.
     configured: (BrokerRole, i64),
     assigned: Mutex<Option<AssignedRole>>,
-    /// Persisted in `master_path`.
     last_master: Mutex<LastMaster>,
     master_path: PathBuf,
     /// The file that names the store's broker set. It is written at most once after a start.
@@ -255,7 +248,6 @@ impl RoleFiles {
         config.fails_over_quickly_as(self.role_as_master())
     }
 
-    /// Whether the file is needed: the role differs from the configuration, or the old master must still be notified.
     fn needs_role_file(&self, assigned: &AssignedRole) -> bool {
         (assigned.role, assigned.id) != self.configured || assigned.replaced.is_some()
     }
@@ -268,8 +260,7 @@ impl RoleFiles {
         self.save(&mut self.assigned.lock(), assigned)
     }
 
-    /// Records that the master replaced at the time `elected` now follows this broker, and needs no further
-    /// notification.
+    /// Records that the master replaced at the time `elected` now follows this broker.
     pub(super) fn clear_replaced_master(&self, elected: i64) -> Result<(), RoleError> {
         let mut current = self.assigned.lock();
         match current.clone().filter(|role| role.elected_at_ms == elected) {
@@ -284,7 +275,6 @@ impl RoleFiles {
         }
     }
 
-    /// Writes the role file, or removes it if it is not needed, and updates `current`.
     fn save(
         &self,
         current: &mut Option<AssignedRole>,
@@ -303,7 +293,6 @@ impl RoleFiles {
         Ok(())
     }
 
-    /// A slave's master: the assigned one, or else the configured one.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
         let assigned_master = self.assigned().and_then(|assigned| assigned.master);
         assigned_master.map_or_else(|| Master::new(configured), Master::with_addresses)
@@ -324,7 +313,6 @@ impl RoleFiles {
         });
     }
 
-    /// Saves the master's address and its `brokerRole`.
     pub(super) fn save_last_master(&self, address: &str, role: Option<BrokerRole>) {
         let Some(role) = role.filter(|role| *role != BrokerRole::Slave) else {
             return;
@@ -366,7 +354,6 @@ impl RoleFiles {
         self.master_role_or(assigned.or(self.last_master.lock().role))
     }
 
-    /// The configured role if it is a master role, else `fallback` if it is one, else `ASYNC_MASTER`.
     fn master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
         let candidates = [Some(self.configured.0), fallback];
         let mut candidates = candidates.into_iter().flatten();
@@ -374,12 +361,10 @@ impl RoleFiles {
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
-    /// Whether the configuration lets this broker be elected.
     pub(super) fn is_electable(&self) -> bool {
         self.configured.0 != BrokerRole::Slave
     }
 
-    /// The assigned role, if any.
     pub(super) fn assigned(&self) -> Option<AssignedRole> {
         self.assigned.lock().clone()
     }

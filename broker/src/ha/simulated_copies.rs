@@ -33,7 +33,6 @@ const BROKERS: usize = 3;
 const STEPS: usize = 1_000;
 /// Length of a simulated record, which holds only its sequence number.
 const RECORD_LEN: usize = 4;
-/// How many bytes at the end of its log a connecting slave first compares with the master's log, to detect divergence.
 const COMPARE_LEN: i64 = 4 * RECORD_LEN as i64;
 const MAX_LAG: Duration = Duration::from_millis(800);
 
@@ -41,7 +40,7 @@ struct SimulatedBroker {
     log: Vec<u8>,
     /// Length of the log that survives a power cut.
     flushed: usize,
-    /// The persisted replication state: the epochs (master terms), and `shown`, the high watermark saved at a restart.
+    /// Includes `shown`, the high watermark saved at a restart.
     epochs: EpochsContent,
     is_up: bool,
     /// The broker has not caught up since a power cut took some of its log, or since the last election.
@@ -50,7 +49,6 @@ struct SimulatedBroker {
     high_watermark: i64,
     /// Where the log ended at the last start, when the consume queues were filled.
     end_at_start: i64,
-    /// The in-sync set, used only on a master.
     in_sync: InSync,
 }
 
@@ -73,13 +71,10 @@ struct Link {
     compare_len: i64,
 }
 
-/// A slave's replication state on one connection.
 struct CopyState {
     start: CopyStart,
     master_log: MasterLog,
-    /// The log offset of the next byte from the master.
     at: i64,
-    /// Received bytes that are not appended yet.
     partial: Vec<u8>,
     /// Whether the part that both logs have was compared and found equal.
     is_compared: bool,
@@ -91,7 +86,6 @@ struct World {
     time: Duration,
     brokers: Vec<SimulatedBroker>,
     links: Vec<Link>,
-    /// Index of the current master in `brokers`.
     master: usize,
     /// `minInSyncReplicas`.
     min_in_sync: usize,
@@ -156,8 +150,7 @@ impl World {
         }
     }
 
-    /// Performs one random action, then completes sends and checks the invariants. The width of each range is the
-    /// weight of its action.
+    /// The width of each range is the weight of its action.
     fn step(&mut self) {
         let broker = self.rng.usize(0..BROKERS);
         match self.rng.u8(..200) {
@@ -169,7 +162,6 @@ impl World {
             180..186 => self.connect(broker),
             186 => self.close(broker),
             187..190 => self.brokers[broker].flushed = self.brokers[broker].log.len(),
-            // A kill, then a power cut.
             190 => self.stop(broker, false),
             191 => self.stop(broker, true),
             192..197 => self.start(broker),
@@ -209,7 +201,6 @@ impl World {
         }
     }
 
-    /// Acknowledges replicated sends, and advances the master's high watermark.
     fn acknowledge_sends(&mut self) {
         let master = &mut self.brokers[self.master];
         if !master.is_up {
@@ -265,7 +256,6 @@ impl World {
         };
     }
 
-    /// The master sends a slave some of its log, or a heartbeat.
     fn master_sends(&mut self, slave: usize) {
         let link = &mut self.links[slave];
         let master = &self.brokers[self.master];
@@ -285,7 +275,6 @@ impl World {
         link.to_slave.push_back(encode_frame(&Frame::Data(data)));
     }
 
-    /// The master gets the next frame of a slave.
     fn master_receives(&mut self, slave: usize) {
         let sync_inputs = self.sync_inputs();
         let link = &mut self.links[slave];
@@ -327,7 +316,6 @@ impl World {
         }
     }
 
-    /// A slave gets the next frame of its master.
     fn slave_receives(&mut self, slave: usize) {
         let link = &mut self.links[slave];
         let broker = &mut self.brokers[slave];
@@ -391,7 +379,6 @@ impl World {
         }
     }
 
-    /// A broker is killed, or its machine loses power.
     fn stop(&mut self, broker_index: usize, loses_power: bool) {
         let broker = &mut self.brokers[broker_index];
         if loses_power {
@@ -440,7 +427,6 @@ impl World {
         }
     }
 
-    /// Resets the in-sync set of a broker that starts as master.
     fn reset_in_sync_set(&mut self) {
         let sync_inputs = self.sync_inputs();
         let master = &mut self.brokers[self.master];
@@ -496,7 +482,7 @@ impl World {
         self.reset_in_sync_set();
     }
 
-    /// Asserts the invariants, and extends `seen` by what consumers can read now.
+    /// Also extends `seen` by what consumers can read now.
     fn check_invariants(&mut self) {
         let seed = self.seed;
         let master = &self.brokers[self.master];

@@ -3,9 +3,6 @@
 //! role a broker has, which slaves are in sync, and what the metadata tables hold (the journal). All else is
 //! simplified, so that many orders of heartbeats and elections can be tried. `crate::simulation` runs whole brokers.
 //!
-//! An *epoch* is one master's term. With each acknowledgement a slave grants its master a *lease*, a promise not to
-//! become master for some time. The *journal* is the metadata changes that a broker stores in its log.
-//!
 //! Each `World::step` runs one random stage of these two flows, so they interleave freely:
 //!
 //! * A write: `send_client_request` appends to the master's log, `replicate_to_slave` copies it, and `deliver_acks`
@@ -144,9 +141,7 @@ struct World {
     time: Duration,
     brokers: Vec<SimulatedBroker>,
     servers: Vec<NameServer>,
-    /// The index of the name server that is Raft leader.
     leader: usize,
-    /// The state that the name servers have committed.
     sets: Sets,
     /// The committed state of the broker set after each Raft command.
     history: Vec<BrokerSet>,
@@ -159,7 +154,6 @@ struct World {
     min_in_sync: usize,
     /// The log up to the last request that any master has answered. Each later master's log must begin with it.
     acknowledged: Vec<Entry>,
-    /// The master of each epoch.
     masters: BTreeMap<i64, usize>,
     clients: Clients,
 }
@@ -191,8 +185,7 @@ impl World {
         }
     }
 
-    /// Performs one random action, advances the time, and checks that at most one master takes requests. The width of
-    /// each range is the weight of its action.
+    /// The width of each range is the weight of its action.
     fn step(&mut self, has_faults: bool) {
         let target = self.rng.usize(0..MEMBERS);
         let other = self.rng.usize(0..MEMBERS);
@@ -237,8 +230,6 @@ impl World {
         assert!(masters.count() <= 1, "two masters at one time");
     }
 
-    /// Cuts the network in one of three ways: between `target` and `other`, between `target` and some name servers, or
-    /// between the two other brokers and everything else.
     fn partition(&mut self, target: usize, other: usize) {
         let servers = MEMBERS..MEMBERS + 3;
         match self.rng.u8(..3) {
@@ -278,8 +269,7 @@ impl World {
         self.time.as_millis() as i64
     }
 
-    /// Passes an event to a broker's role state machine and executes the resulting actions, as
-    /// `Replication::change_role` does. Returns whether the broker accepted the event.
+    /// Mirrors `Replication::change_role`. Returns whether the broker accepted the event.
     fn apply_role_event(&mut self, id: usize, event: Event) -> bool {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
@@ -411,7 +401,6 @@ impl World {
         self.clients.check_acknowledged(broker.journal.tables());
     }
 
-    /// Sends a random client request to the broker, if it accepts requests. The answer normally waits for replication.
     fn send_client_request(&mut self, id: usize) {
         let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
@@ -432,7 +421,6 @@ impl World {
         }
     }
 
-    /// Answers the requests whose records are on all brokers in sync.
     fn answer_replicated_requests(&mut self, id: usize) {
         let sync_inputs = self.sync_inputs(id);
         let now_ms = self.time_ms();
@@ -471,7 +459,6 @@ impl World {
         self.clients.compare_tables(&broker.journal);
     }
 
-    /// A slave gets some of what its master has, and acknowledges it.
     fn replicate_to_slave(&mut self, id: usize) {
         let slave = &self.brokers[id];
         let Some(master_id) = slave
@@ -493,7 +480,6 @@ impl World {
         let source = &source.0.borrow().entries;
         let confirmed = master.in_sync.confirmed_limit(self.min_in_sync);
         let common_len = common_prefix_len(source, &slave_log.0.borrow().entries);
-        // A diverged slave truncates its log and restarts.
         if common_len < slave.end() {
             slave_log.0.borrow_mut().entries.truncate(common_len);
             self.brokers[id].disk.flushed = self.brokers[id].disk.flushed.min(common_len);
@@ -516,7 +502,6 @@ impl World {
             .push((id, epoch, end, self.time));
     }
 
-    /// Delivers some of the acknowledgements that are in flight to a master.
     fn deliver_acks(&mut self, id: usize) {
         let sync_inputs = self.sync_inputs(id);
         let master = &mut self.brokers[id];
@@ -539,7 +524,6 @@ impl World {
         }
     }
 
-    /// A broker sends heartbeats to the name servers that it reaches, and applies their answers.
     fn send_heartbeats(&mut self, id: usize) {
         let now = self.time_ms();
         for server in 0..3 {
@@ -588,14 +572,12 @@ impl World {
                 master: set.master.map(|master| (master, addresses_of(master))),
                 in_sync: set.in_sync.clone(),
             };
-            // The answer may be lost.
             if self.rng.u8(..10) > 0 {
                 self.apply_role_event(id, Event::Committed(committed));
             }
         }
     }
 
-    /// The leader of the name servers proposes commands, which may be committed later.
     fn propose_commands(&mut self) {
         let now = self.time_ms();
         // `news` derives commands from the heartbeats. Its last arguments: the leader has been receiving heartbeats
@@ -606,7 +588,6 @@ impl World {
         self.pending.extend(commands);
     }
 
-    /// Commits a random pending command, or with a chance of one in ten drops it.
     fn commit_command(&mut self) {
         if self.pending.is_empty() {
             return;
@@ -619,7 +600,6 @@ impl World {
         }
     }
 
-    /// Ends the process, or cuts the power.
     fn kill(&mut self, id: usize) {
         let end = self.brokers[id].end();
         let broker = &mut self.brokers[id];
@@ -640,7 +620,6 @@ impl World {
         self.brokers[id] = SimulatedBroker::start(id, self.brokers[id].disk.clone(), self.time);
     }
 
-    /// Goes on without faults until there is a master.
     fn run_until_master_elected(&mut self) {
         self.partitions.clear();
         for _ in 0..100 * STEPS {

@@ -10,9 +10,7 @@ use minimq_protocol::acl_signature::Proof;
 pub(super) struct SlaveAccount {
     pub(super) access_key: String,
     pub(super) signed_bytes: Vec<u8>,
-    /// The slave's signature of `signed_bytes`.
     pub(super) proof: Proof,
-    /// The slave asked for the master's ACL users too.
     pub(super) wants_users: bool,
 }
 
@@ -22,8 +20,8 @@ impl SlaveAccount {
     }
 }
 
-/// Whether the slave may replicate the commit log. A refusal goes to the audit log. `access` is `None` if access
-/// control is off. `account` is `None` for an Apache RocketMQ slave, which presents no credentials.
+/// A refusal goes to the audit log. `access` is `None` if access control is off. `account` is `None` for an Apache
+/// RocketMQ slave, which presents no credentials.
 pub(super) fn may_replicate(
     access: Option<&AccessControl>,
     address: IpAddr,
@@ -38,7 +36,6 @@ pub(super) fn may_replicate(
     is_allowed
 }
 
-/// Returns when the slave may no longer copy the log.
 pub(super) async fn wait_until_revoked(
     access: Option<&AccessControl>,
     address: IpAddr,

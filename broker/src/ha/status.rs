@@ -11,7 +11,6 @@ use crate::log::slaves::Flow;
 
 use super::Replication;
 
-/// How far a slave has copied its master.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<CopyState>);
 
@@ -74,8 +73,6 @@ impl Replication {
         let end_at_connect = state.end_at_connect.filter(|_| config.is_slave())?;
         let end = self.store.log().max_offset().get();
         let missing = state.master_end - end;
-        // The slave lags if it is still in its initial catch-up, is too many bytes behind, or (below) has had a backlog
-        // for too long.
         if end < end_at_connect || missing > config.store.ha_slave_fallbehind_max {
             return Some(format!(
                 "this slave is behind its master: it has yet to copy {missing} bytes of the log"
@@ -123,7 +120,6 @@ impl Replication {
             || self.master.needs_operator.load(Ordering::Relaxed)
     }
 
-    /// A master's view of its slaves, or a slave's view of its own copy.
     pub(crate) fn status(&self) -> HaRuntimeInfo {
         let end = self.store.log().max_offset().get();
         if self.config.get().is_slave() {

@@ -2,7 +2,6 @@
 //! (`SlaveSynchronize` of RocketMQ 4.9.8). Unlike RocketMQ's slave, it also deletes the topics that the master has
 //! deleted.
 //!
-//! Normally a slave gets these tables from the *journal*, the records of metadata changes in the replicated commit log.
 //! Polling is only for masters that write no journal: RocketMQ 4.9.8, and mini-MQ up to 0.1.1.
 //!
 //! Polled tables and the replicated log arrive independently, so either may be ahead. That matters if this slave
@@ -35,15 +34,11 @@ use super::role_files::parse_broker_role;
 
 /// Pause after a failure, and interval at which the slave looks for messages of new topics.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for this slave's log to reach the master's end, before applying the offsets of delayed messages and
-/// transactions.
 const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the deletion of a topic waits until the dispatcher has caught up with the log.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a table was not copied. In the messages, "it" is the master.
+/// In the messages, "it" is the master.
 #[derive(Debug, thiserror::Error)]
 enum TableError {
     #[error(transparent)]
@@ -63,7 +58,6 @@ enum TableError {
 type TableResult<T> = Result<T, TableError>;
 
 impl Replication {
-    /// Copies the tables repeatedly while the master writes no journal.
     pub(super) async fn copy_tables(self: &Arc<Self>) -> Infallible {
         // Of several failures in a row, only the first is logged.
         let mut failed = false;
@@ -84,8 +78,8 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
-            // Wait for the next regular copy. Copy sooner after a failure, when a new topic has messages, or when the
-            // log reaches `unreached_end`, so that the offsets that were skipped can be applied.
+            // Copy sooner after a failure, when a new topic has messages, or when the log reaches `unreached_end`, so
+            // that the offsets that were skipped can be applied.
             let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topic_count = self.store.queues().topic_count();
@@ -141,8 +135,7 @@ impl Replication {
         self.lower_offsets_beyond_ends();
     }
 
-    /// Resets consumer offsets that lie beyond the ends of their queues. A group with such an offset would skip the
-    /// next messages.
+    /// A group with an offset beyond the end of its queue would skip the next messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // Where to reset to depends on the source of the offsets. Polled offsets may simply be ahead of the replicated
         // log, so use the queue's end. Offsets from the journal cannot be ahead, so the queue must have restarted its
@@ -218,8 +211,8 @@ impl Replication {
         Ok(unreached_end)
     }
 
-    /// Requests all tables concurrently. Topics and groups are applied at once, and the first two results are theirs.
-    /// The consumer offsets and delay offsets are returned raw, so that the caller can first wait for the log.
+    /// Topics and groups are applied at once, and the first two results are theirs. The consumer offsets and delay
+    /// offsets are returned raw, so that the caller can first wait for the log.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
@@ -320,7 +313,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Deletes the queues of these topics, except of those with messages after `end`.
+    /// Spares the topics with messages after `end`.
     async fn delete_queues(
         self: &Arc<Self>,
         topics: Vec<String>,

@@ -2,13 +2,7 @@
 //! changes the role: only this file closes the store to writes for a slave, and sets `brokerRole` and `brokerId` in the
 //! running configuration.
 //!
-//! A broker set is a master and its slaves; in an "elected" set the name servers choose the master, and each election
-//! begins a new epoch. The journal is the sequence of metadata changes in the commit log, from which the metadata
-//! "tables" are built; a master writes it, and a slave applies it. A lease is the time after a slave's acknowledgement
-//! in which that slave must not become master.
-//!
-//! `change_role` passes an `Event` to the state machine, and `execute_action` carries out each `Action` that it
-//! returns. The usual sequences are:
+//! The usual sequences of actions are:
 //!
 //! - This slave is elected: `SetInSyncSlaves`, `StopFollowing`, `NotifyPredecessor`. Once its lease has ended:
 //!   `BeginEpoch`, `Lead`.
@@ -42,7 +36,6 @@ use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
 use super::{Replication, blocking};
 
-/// How long the old master may take to answer its successor.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. A lost slave has to
 /// leave the in-sync set before the sends that wait for it time out, which takes 3 s at the broker and in RocketMQ's
@@ -52,7 +45,6 @@ const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 const QUICK_MAX_LAG_MS: u64 = 1500;
 const QUICK_HEARTBEAT_MS: u64 = 250;
 
-/// The role of a running broker.
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(super) machine: Mutex<RoleMachine>,
@@ -63,15 +55,12 @@ pub(crate) struct Role {
     pub(super) is_stopping: AtomicBool,
     /// The machines of the cluster, if this broker runs in `minimq node`. Unset in a standalone `mqbroker`.
     deployment: std::sync::OnceLock<Deployment>,
-    /// Held while actions are carried out.
     transition_lock: tokio::sync::Mutex<()>,
-    /// Held while a command promotes this broker.
     pub(super) promotion_lock: tokio::sync::Mutex<()>,
     /// Events of tasks that must not wait for a transition.
     inbox: Mutex<VecDeque<Event>>,
     /// Signals a new event in `inbox`, or a changed deadline of the state machine.
     wakeup: Notify,
-    /// Triggers an immediate heartbeat to the name servers.
     pub(super) heartbeat_now: Notify,
     /// Whether this broker is master, or knows under which `brokerId` it is a slave.
     is_known: watch::Sender<bool>,
@@ -82,7 +71,7 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    /// Applies the role with which the broker starts to its configuration. To be called before the store opens.
+    /// To be called before the store opens.
     pub(crate) fn apply_initial_role(files: &RoleFiles, config: &Config<BrokerConfig>) {
         let uses_elections = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
@@ -94,7 +83,6 @@ impl Role {
         }
     }
 
-    /// Sets the configuration keys whose defaults depend on the failover mode.
     pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
         // Shorten the allowed lag with quick failover, and in an elected set without a configured `brokerRole`
         // (`WhenAlone::Succeeds`: its master accepts sends even without a slave).
@@ -113,7 +101,6 @@ impl Role {
         }
     }
 
-    /// `newest_epoch` is the highest epoch that the store knows.
     pub(crate) fn new(
         files: RoleFiles,
         config: &BrokerConfig,
@@ -148,7 +135,6 @@ impl Role {
         }
     }
 
-    /// Whether name servers elect the master.
     pub(crate) fn uses_elections(&self) -> bool {
         self.machine.lock().uses_elections()
     }
@@ -158,12 +144,10 @@ impl Role {
         self.machine.lock().term()
     }
 
-    /// The `brokerId`s that the name servers count as in sync.
     pub(crate) fn in_sync(&self) -> Vec<i64> {
         self.machine.lock().in_sync().iter().copied().collect()
     }
 
-    /// Returns when this broker is master, or knows its master.
     pub(crate) async fn wait_until_known(&self) {
         // `self` owns the sender, so this cannot fail.
         let _ = self
@@ -192,7 +176,6 @@ impl Role {
         }
     }
 
-    /// Returns when no transition is in progress.
     pub(super) async fn wait_for_transition(&self) {
         drop(self.transition_lock.lock().await);
     }
@@ -201,13 +184,11 @@ impl Role {
         *self.is_known.borrow()
     }
 
-    /// Queues an event for `Replication::run_role_loop`.
     pub(super) fn post(&self, event: Event) {
         self.inbox.lock().push_back(event);
         self.wakeup.notify_one();
     }
 
-    /// Promises the master that this slave will not become master within `lease`.
     pub(super) fn grant_lease(&self, lease: Duration) {
         self.machine.lock().grant_lease(boot_time() + lease);
     }
@@ -243,7 +224,6 @@ fn apply_role(config: &Config<BrokerConfig>, role: BrokerRole, id: i64) {
 }
 
 impl Replication {
-    /// Feeds queued events and expired deadlines to the state machine, until the broker stops.
     pub(crate) async fn run_role_loop(self: Arc<Self>) {
         while !self.stopping.is_cancelled() {
             let event = self.role.inbox.lock().pop_front();
@@ -270,19 +250,18 @@ impl Replication {
         }
     }
 
-    /// Passes an event to the state machine, and executes the resulting actions. Must not be cancelled.
+    /// Must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
         if let Event::Committed(committed) = &event {
-            // A name server has sent the set's state, as committed through Raft. If another broker is master there,
-            // demote this one before the epoch is saved: a replaced master has to forward requests even if its disk
-            // hangs or is full.
+            // If another broker is master, demote this one before the epoch is saved: a replaced master has to forward
+            // requests even if its disk hangs or is full.
             let replacement = self.role.machine.lock().demotion_event(committed);
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
-            // Tell the state machine whether the log still has all that this broker has acknowledged; if not, it may
-            // decline its election. Then persist a new epoch, so that the broker cannot begin it again after a restart.
+            // A broker whose log lacks something that it has acknowledged may decline its election. A new epoch is
+            // persisted, so that the broker cannot begin it again after a restart.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_corruption().is_none();
@@ -299,8 +278,7 @@ impl Replication {
         self.apply_event(event).await
     }
 
-    /// Steps the state machine and executes its actions. A finished `Drain` is fed back as `Drained`. A failed action
-    /// restarts the broker.
+    /// A finished `Drain` is fed back as `Drained`. A failed action restarts the broker.
     async fn apply_event(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let mut next = Some(event);
         while let Some(event) = next.take() {
@@ -331,7 +309,6 @@ impl Replication {
             Action::BlockWrites(successor) => self.block_writes(successor),
             Action::UnblockWrites => {
                 self.forwarding.end();
-                // Reopen the store's write gate, which `block_writes` has closed.
                 self.store.log_store().gate().set_slave(None);
                 tracing::warn!(
                     "no other broker has taken the place of this master: it takes messages again"
@@ -371,7 +348,6 @@ impl Replication {
         Ok(())
     }
 
-    /// Starts forwarding requests, writes the buffered metadata changes, and closes the store's write gate.
     fn block_writes(&self, successor: Option<String>) {
         // From here on, offset commits are forwarded to the successor. Earlier commits are written to the log that it
         // copies.
@@ -392,7 +368,7 @@ impl Replication {
         }));
     }
 
-    /// Switches all services to the slave role. Copying begins once the new master's addresses are known.
+    /// Copying begins once the new master's addresses are known.
     async fn demote(self: &Arc<Self>) {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
@@ -409,7 +385,6 @@ impl Replication {
         self.role.heartbeat_now.notify_one();
     }
 
-    /// Sets the master to copy and this slave's `brokerId`, and registers again if either has changed.
     fn follow(&self, master: &MasterAddresses, id: i64) {
         let is_new = self.master.set_addresses(master) | (self.config.get().broker.broker_id != id);
         if is_new {
@@ -444,8 +419,7 @@ impl Replication {
         }
     }
 
-    /// Makes this broker master: takes over the metadata tables, switches the services, opens the store for writes, and
-    /// registers at the name servers. `is_clean`: this broker has all that the old master had.
+    /// `is_clean` says that this broker has all that the old master had.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let replication = self.clone();
         let log_end = self.log.end();
@@ -455,10 +429,9 @@ impl Replication {
         self.slaves.become_master(role, log_end);
         self.log.expiry_clock.on_promotion();
         self.log.standby.on_become_master();
-        // A master always has `brokerId` 0.
         apply_role(&self.config, role, 0);
-        // The argument says whether this master may serve at once, without first catching up with the cluster-wide
-        // settings (the catalog). That holds only after a clean handover by an operator's command.
+        // Only after a clean handover by an operator's command may this master serve without first catching up with the
+        // catalog.
         self.log
             .catch_up
             .on_become_master(is_clean && !self.role.uses_elections());
@@ -466,8 +439,7 @@ impl Replication {
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
         let replication = self.clone();
-        // Write the new master's first metadata changes. Errors are ignored here: the journal's periodic maintenance
-        // reports them and retries.
+        // Errors are ignored here: the journal's periodic maintenance reports them and retries.
         let _ = in_thread(move || {
             replication
                 .metadata
@@ -485,14 +457,12 @@ impl Replication {
         Ok(())
     }
 
-    /// Brings the metadata tables up to date and makes them writable. `is_clean`: this broker has all that the old
-    /// master had.
     fn take_over_tables(&self, is_clean: bool) -> Result<(), StoreError> {
         if self.role.uses_elections() {
             self.role.files.save_set_name(&self.identity.name);
         }
         self.log.journal.catch_up()?;
-        // The old master wrote no journal, so the tables did not come from the log, and must be reconciled with it.
+        // The old master wrote no journal, so the tables must be reconciled with the log.
         if !self.log.journal.is_source_of_tables()
             && self.log.end() > 0
             && !self.master.writes_journal()
@@ -512,7 +482,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Runs the journal's periodic maintenance, on a master or a slave. Blocks on disk I/O.
+    /// Runs on a master or a slave. Blocks on disk I/O.
     pub(crate) fn maintain_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
         self.log
@@ -550,7 +520,6 @@ impl Replication {
         self.waiting.forget_timers();
         let is_empty = self.log.end() == 0;
         let exports = &self.log.journal.log().exports;
-        // A foreign file is one that this broker did not export itself.
         let has_offsets_from_file =
             is_empty || has_external_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
         self.log
@@ -572,7 +541,6 @@ impl Replication {
             // Forget which dead letters were handled. In an empty log, new dead letters reuse the offsets of old ones.
             self.offsets.remove(HANDLED_GROUP, None);
         }
-        // Have the next maintenance create the system topics and groups, and wake the delivery of delayed messages.
         self.metadata
             .lacks_system_items
             .store(true, Ordering::Release);

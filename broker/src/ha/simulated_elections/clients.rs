@@ -1,6 +1,6 @@
 //! The clients of the election simulation. They send random messages, metadata changes and queue lock requests to a
 //! master, and check that acknowledged changes survive failovers and that a lock never has two holders. A request acts
-//! directly on the master's `Journal`, which writes metadata changes to its log and applies them to its tables.
+//! directly on the master's `Journal`.
 
 use std::collections::HashMap;
 
@@ -59,7 +59,6 @@ pub(super) struct Clients {
     deleted: HashMap<Key, u32>,
     /// Who relies on the lock, and until when.
     holder: Option<(&'static str, i64)>,
-    /// When each client last unlocked.
     unlocked: HashMap<&'static str, i64>,
     /// The state of the tables after each log record, as first seen on any broker. Keyed by the record's (offset,
     /// epoch).
@@ -67,8 +66,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Executes a random request on a master's journal. Returns the request, or `None` if it is refused or expects no
-    /// answer.
+    /// Returns `None` if the random request is refused or expects no answer.
     pub(super) fn request(
         &mut self,
         journal: &Journal<MemoryLog>,
@@ -125,8 +123,7 @@ impl Clients {
         Some(Request::Change(key, number))
     }
 
-    /// Locks, renews or unlocks the only queue for `client`. Returns a request to acknowledge only if the lock is
-    /// granted.
+    /// Returns a request to acknowledge only if the lock is granted.
     fn lock(
         &mut self,
         journal: &Journal<MemoryLog>,
@@ -164,7 +161,6 @@ impl Clients {
         })
     }
 
-    /// Records that a request has succeeded. For a lock, asserts that no other client still relies on it.
     pub(super) fn record_acknowledged(&mut self, request: Request, now_ms: i64) {
         match request {
             Request::Message => {}

@@ -1,12 +1,12 @@
-//! Applies the ACL users of the catalog (the cluster-wide metadata that the name servers keep) to a master's
-//! `users.json`. The slaves then receive them like any other change of the users.
+//! Applies the ACL users of the catalog to a master's `users.json`. The slaves then receive them like any other change
+//! of the users.
 //!
 //! The file records the catalog revision from which it was written, and a digest that reveals later edits by hand
 //! (`are_edited`). Applying the catalog reverts such edits, except for changed passwords, which the broker submits to
 //! the catalog.
 //!
-//! The *active* users, which access control enforces, are replaced as a whole at each change. `applied_from_catalog`
-//! points to the last version that equalled the catalog's, so comparing pointers shows whether they have changed since.
+//! The active users are replaced as a whole at each change. `applied_from_catalog` points to the last version that
+//! equalled the catalog's, so comparing pointers shows whether they have changed since.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,6 @@ use minimq_protocol::internal::catalog::content::Content;
 use super::ReplicatedUsers;
 
 impl ReplicatedUsers {
-    /// Whether the active users are exactly those that were last applied from a catalog.
     pub(crate) fn match_catalog(&self) -> bool {
         let active = Arc::downgrade(&self.active());
         self.state.lock().applied_from_catalog.ptr_eq(&active)
@@ -27,7 +26,6 @@ impl ReplicatedUsers {
     /// has submitted them to the catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
-        // Reload `users.json` if it was edited.
         self.control.poll();
         let local_users = self.active();
         // The catalog revision that the local users came from. `None`, which sorts lowest, if they are not from this
@@ -55,8 +53,7 @@ impl ReplicatedUsers {
         users.take_edited_passwords(&local_users, catalog);
         let has_edited_passwords = users.are_edited();
         let is_file_invalid = self.control.trouble().is_some();
-        // Rewrite `users.json` if it is outdated or invalid, or if its users or its "edited by hand" status would
-        // change. If that could lose local changes, `quarantine` first saves a copy of the file.
+        // If rewriting `users.json` could lose local changes, `quarantine` first saves a copy of the file.
         if catalog_is_newer
             || is_file_invalid
             || !local_users.has_same_users(&users)

@@ -1,9 +1,5 @@
 //! Changes the ACL users on a master, as durably as a send.
 //!
-//! Users are stored in `users.json` and replicated separately from the commit log. To learn when the slaves have a
-//! change, the master appends a no-op *marker* record to the log, and the answer waits for that record. A slave stores
-//! the new users before it acknowledges the marker.
-//!
 //! Admin tools may send the same request to a master and all its slaves, so one change can arrive several times. If it
 //! has replaced the sender's own password, the repeats even have an invalid signature, and should still succeed. A
 //! repeat of the last request is therefore recognised by its hash, in two steps:
@@ -55,7 +51,6 @@ impl LastChange {
 }
 
 impl ReplicatedUsers {
-    /// Whether `request` repeats the recent request that produced the active users.
     pub(crate) fn is_repeat(&self, request: Option<RequestHash>) -> bool {
         let active = self.active();
         self.last_change
@@ -71,7 +66,7 @@ impl ReplicatedUsers {
             .store(request.map_or(0, |hash| hash.0), Ordering::Release);
     }
 
-    /// Records the result of the request. Call this after the change has taken effect.
+    /// Call this after the change has taken effect.
     pub(crate) fn end_change(&self, request: Option<RequestHash>) {
         let result = Arc::downgrade(&self.active());
         *self.last_change.lock() = request.map(|request| LastChange {
@@ -101,7 +96,6 @@ impl Replication {
         request: Option<RequestHash>,
         edit: impl FnOnce(&mut Users) -> Result<(), Refusal>,
     ) -> Result<PendingChange, Refusal> {
-        // Capture the flush and replication requirements that the answer will wait for.
         let durability = self.log.capture_durability();
         let stepped_down = self.slaves.step_down_token();
         self.change_local_users(request, |users| {
@@ -145,7 +139,6 @@ impl Replication {
             return Err(Refusal::error(reason));
         }
         let _state = replicated.state.lock();
-        // Reload `users.json` if it was edited.
         replicated.control.poll();
         let before = replicated.active();
         if replicated.is_repeat(request) {

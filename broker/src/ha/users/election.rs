@@ -1,6 +1,6 @@
-//! Keeps a new, empty broker from becoming master before it has received the ACL users of its broker set (a master and
-//! its slaves). With only the users from its configuration, it would lock out the real users, and accept an initial
-//! password that has since been changed.
+//! Keeps a new, empty broker from becoming master before it has received the ACL users of its set. With only the users
+//! from its configuration, it would lock out the real users, and accept an initial password that has since been
+//! changed.
 //!
 //! In a brand-new set, however, all brokers are like that, and one must be elected. So a broker is blocked only once an
 //! election result shows that the set has had a master (`set_had_master`). There are three checks:
@@ -15,11 +15,9 @@ use crate::base::may_block;
 use crate::ha::role::CommittedSetState;
 use crate::ha::{Replication, epochs_of};
 
-/// The epoch (term) of a set's first master.
 const FIRST_EPOCH: i64 = 1;
 
 impl Replication {
-    /// Whether this broker has the users that it needs to become master. Always true if users are not replicated.
     pub(in crate::ha) fn has_users_to_lead(&self) -> bool {
         self.users.as_ref().is_none_or(|users| {
             users.missing_file_problem().is_none() && self.election_blocker().is_none()
@@ -51,15 +49,14 @@ impl Replication {
         !is_elected || self.election_blocker().is_none()
     }
 
-    /// The reason why the name servers must not elect this broker, or `None` if they may. A set's first master is never
-    /// blocked, since there is no broker to get users from.
+    /// A set's first master is never blocked, since there is no broker to get users from.
     pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
         had_master.then(|| self.promotion_blocker())?
     }
 
-    /// The reason why this broker must not replace a master, even if an operator forces the promotion. `Some` if it is
-    /// new and has only the users from its configuration.
+    /// Why this broker must not replace a master, even if an operator forces the promotion: it is new, and has only the
+    /// users from its configuration.
     pub(in crate::ha) fn promotion_blocker(&self) -> Option<String> {
         let users = self.users.as_ref().filter(|_| self.is_new_slave())?;
         // An earlier release saved no revision of the users, so a long-standing member with an empty log can look new.

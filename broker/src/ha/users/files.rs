@@ -1,6 +1,6 @@
 //! Protects local changes of `users.json` from being lost when replicated ACL users replace them. Those come from the
-//! master, or from the catalog (the cluster-wide settings on the name servers). A revision file records which users
-//! were last replicated; a `users.json` with other changes is first quarantined as `users.json.kept-N`.
+//! master, or from the catalog. A revision file records which users were last replicated; a `users.json` with other
+//! changes is first quarantined as `users.json.kept-N`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use minimq_common::acl::internal::Users;
 use minimq_common::atomic_file::write_private_with_backup;
 
-/// Name of a quarantined copy, without its sequence number.
 const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
 /// Identifies the users that a broker has last sent to a slave, or received from a master.
@@ -22,7 +21,6 @@ pub(super) struct Revision {
     /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
     /// sent these users, so that revisions can be compared with log offsets; see `unconfirmed`.
     pub(super) number: i64,
-    /// A hash of the users.
     pub(super) digest: String,
 }
 
@@ -40,7 +38,6 @@ impl Revision {
     }
 }
 
-/// The paths of `users.json` and of the revision file.
 pub(super) struct UserFiles {
     pub(super) users: PathBuf,
     pub(super) revision: PathBuf,
@@ -56,8 +53,7 @@ impl UserFiles {
         })
     }
 
-    /// Sets `current` to `new` and saves it. A write error does not stop replication: at worst, a file is later
-    /// quarantined needlessly.
+    /// A write error does not stop replication: at worst, a file is later quarantined needlessly.
     pub(super) fn update_revision(&self, current: &mut Option<Revision>, new: Revision) {
         if current.as_ref() == Some(&new) {
             return;

@@ -1,5 +1,5 @@
-//! A file lock that keeps a slave from sharing the folder of `users.json` (the ACL users) with another broker. A slave
-//! keeps that file equal to its master's, so it would overwrite any change that the other broker made.
+//! A file lock that keeps a slave from sharing the folder of `users.json` with another broker. A slave keeps that file
+//! equal to its master's, so it would overwrite any change that the other broker made.
 
 use std::fs::{File, TryLockError};
 
@@ -14,7 +14,7 @@ const LOCK_FILE: &str = "users.lock";
 pub(crate) struct UsersFolderLock(File);
 
 impl UsersFolderLock {
-    /// Locks the folder. Returns `None` if authentication is off, or the folder is read-only or does not support locks.
+    /// Returns `None` if authentication is off, or the folder is read-only or does not support locks.
     pub(crate) fn acquire(config: &BrokerConfig) -> Result<Option<Self>, StartError> {
         if !config.users.authentication_enabled {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Replicates ACL 2.0 users and policies within a broker set (a master and its slaves).
+//! Replicates ACL 2.0 users and policies within a broker set.
 //!
 //! Passwords must stay out of the commit log, so the users are sent separately over the replication connection. Three
 //! rules order them relative to the log:
@@ -12,15 +12,8 @@
 //! only on the log, and need to know nothing of users. A slave always replaces all its users by the master's, which
 //! also undoes unconfirmed changes of a former master.
 //!
-//! | module | what |
-//! |---|---|
-//! | `change` | rule 1, and repeated requests |
-//! | `catalog` | a master applies the users from the catalog, the cluster-wide settings at the name servers |
-//! | `send` | rule 2 |
-//! | `receive` | rule 3 |
-//! | `files` | the revision file (which version of the users was last replicated), and quarantined copies of `users.json` |
-//! | `election` | whether a member has the users to become master |
-//! | `folder_lock` | keeps a slave from sharing `users.json` with another broker |
+//! The *active* users are those that access control enforces. Each state of them that a master sends has a *revision*
+//! number, derived from the end of its log at that time.
 
 mod catalog;
 mod change;
@@ -58,12 +51,11 @@ pub(crate) struct ReplicatedUsers {
     files: UserFiles,
     /// Held while the users are changed or replaced, which waits for the disk.
     state: Mutex<State, { rank::TABLE }>,
-    /// The accounts of the connected slaves.
     slave_accounts: Mutex<Vec<Weak<SlaveAccount>>>,
     /// The [`RequestHash`] of the last change in the set.
     last_request: AtomicI64,
     last_change: Mutex<Option<LastChange>>,
-    /// The revision (version number) of the users that this broker has last received from a master.
+    /// The revision of the users that this broker has last received from a master.
     received_revision: watch::Sender<i64>,
     /// `users.json` was missing at startup, and no master has sent the users since.
     file_was_lost: AtomicBool,
@@ -75,7 +67,7 @@ pub(crate) struct ReplicatedUsers {
 }
 
 struct State {
-    /// The version of the users that was last sent to a slave or received from a master. `None` if there was none.
+    /// `None` until users were sent to a slave or received from a master.
     revision: Option<Revision>,
     /// The active users when they were last found equal to those of the cluster's catalog.
     applied_from_catalog: Weak<Users>,
@@ -126,7 +118,6 @@ impl ReplicatedUsers {
         Some(Arc::new(users))
     }
 
-    /// The users in force.
     pub(crate) fn active(&self) -> Arc<Users> {
         self.control.users().unwrap_or_default()
     }
@@ -144,7 +135,6 @@ impl ReplicatedUsers {
 }
 
 impl Replication {
-    /// Why this broker does not have the users of its set, if it does not.
     pub(crate) fn missing_users_problem(&self) -> Option<String> {
         self.users.as_ref()?.missing_file_problem().or_else(|| {
             if !self.role.is_known() {
@@ -199,7 +189,6 @@ impl Replication {
     fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();
-        // Sign an empty challenge, and verify the signature against the local users.
         self.access
             .as_ref()?
             .is_proved_admin(name, b"", &account.prove(b""))

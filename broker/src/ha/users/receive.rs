@@ -6,10 +6,6 @@
 //! 1. It calls `receive_part` for each frame with users, and `on_log_data` for each chunk of the log.
 //! 2. It calls `store`, but only once the slave's log is known to match this master's.
 //! 3. While it waits for more data, it also awaits `wait_for_local_edit`, after which `store` writes the users again.
-//!
-//! Each state of the users that a master sends has a *revision* number, derived from the end offset of its commit log
-//! at that time. The slave records the number and a digest of what it has stored. If the local users may have changes
-//! that the master never had, their file is *quarantined*: a backup copy is kept before it is overwritten.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,7 +27,7 @@ use super::files::Revision;
 const MAX_LEN: usize = 64 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a slave lacks the users. In the messages, "it" is the master.
+/// In the messages, "it" is the master.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::ha) enum ReceiveError {
     #[error("this slave cannot store its users: {0}")]
@@ -44,7 +40,6 @@ pub(in crate::ha) enum ReceiveError {
     Call(PeerError),
 }
 
-/// The users as a master has sent them.
 struct Received {
     json: Vec<u8>,
     revision: i64,
@@ -134,7 +129,6 @@ impl<'b> UserReceiver<'b> {
         else {
             return std::future::pending().await;
         };
-        // Wait until the active users are no longer those that were stored.
         while changes.changed().await.is_ok() && Arc::ptr_eq(stored, &users.active()) {}
         if let Phase::Stored { received, .. } = std::mem::replace(&mut self.phase, Phase::Idle) {
             self.phase = Phase::MustStore(received);
@@ -215,7 +209,6 @@ impl<'b> UserReceiver<'b> {
     }
 }
 
-/// Decodes a JSON list. An empty body stands for an empty list.
 fn decode_list<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
     if body.is_empty() {
         return Ok(Vec::new());
@@ -233,13 +226,10 @@ impl ReplicatedUsers {
         is_new_member: bool,
     ) -> Result<(), UserError> {
         let mut state = self.state.lock();
-        // Reload `users.json` if it was edited.
         self.control.poll();
         let local = self.active();
         let local_digest = local.digest();
-        // Users can also come from the catalog, the cluster-wide metadata at the name servers, whose revisions are
-        // unrelated to `number`. Check whether both sides have their users from the same catalog, with no local edit on
-        // this side.
+        // Users can also come from the catalog, whose revisions are unrelated to `number`.
         let is_of_same_catalog = master_users
             .catalog_version()
             .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());

@@ -1,5 +1,5 @@
 //! The master's side of replicating ACL users: sends all users and policies on a slave's replication connection, at its
-//! start and after each change. They travel in frames of their own, so that passwords stay out of the commit log.
+//! start and after each change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,6 @@ use crate::ha::slave_access::SlaveAccount;
 use super::ReplicatedUsers;
 use super::files::Revision;
 
-/// The active users at one moment.
 pub(crate) struct Snapshot {
     users: Arc<Users>,
     pub(crate) revision: i64,
@@ -53,7 +52,6 @@ impl ReplicatedUsers {
         };
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
-        // Record that this store now shares its users with another broker.
         self.has_joined.store(true, Ordering::Relaxed);
         Snapshot {
             users,
@@ -80,8 +78,7 @@ impl Snapshot {
     }
 }
 
-/// Sends the users on one replication connection: `changed` waits until there is something to send, and
-/// `send_if_changed` sends it. Holds `None`, and does nothing, unless both master and slave have ACL users enabled.
+/// Holds `None`, and does nothing, unless both master and slave have ACL users enabled.
 pub(in crate::ha) struct UserSender(Option<Subscription>);
 
 struct Subscription {
@@ -113,7 +110,6 @@ impl UserSender {
         }))
     }
 
-    /// Returns when there is something to send.
     pub(in crate::ha) async fn changed(&mut self) {
         let Some(Subscription { changes, .. }) = &mut self.0 else {
             return std::future::pending().await;
