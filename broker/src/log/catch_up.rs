@@ -1,7 +1,6 @@
-//! Tracks whether this broker's metadata tables have caught up with the catalog, the cluster-wide settings that the
-//! name servers keep. A broker set (a master and its slaves) that has *joined* the catalog keeps a copy of it.
+//! Tracks whether this broker's tables have caught up with the catalog.
 //!
-//! After a start or a failover, that copy may be outdated, so the broker normally begins in `Phase::Waiting`. The
+//! After a start or a failover, the local copy may be outdated, so the broker normally begins in `Phase::Waiting`. The
 //! `catalog` module then calls `advance` to move it on:
 //!
 //! - to `Current`, once it has caught up or the cluster turns out to have no catalog;
@@ -104,7 +103,6 @@ impl CatalogCatchUp {
         self.is_announced.load(Ordering::Acquire) || self.catalog_copy.version().is_some()
     }
 
-    /// Whether producers and consumers are served.
     pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::Acquire) && !self.is_fenced()
     }
@@ -144,8 +142,7 @@ impl CatalogCatchUp {
     /// serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
-        // Begin a term on the first news of a catalog that this set has not joined. Requests wait only if the news
-        // comes with the first answer, at startup.
+        // Requests wait only if the news of a catalog comes with the first answer, at startup.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()
@@ -159,18 +156,15 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// Called when this broker becomes master. After a planned handover it need not wait, since it has all that the old
-    /// master had.
+    /// After a planned handover the new master need not wait, since it has all that the old master had.
     pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
-        // After a failover, wait if the set has joined a catalog, or this broker was still catching up.
         self.begin_term(
             !is_handover && (self.catalog_copy.version().is_some() || !self.is_current()),
         );
     }
 
-    /// Called when this broker is no longer master.
     pub(crate) fn on_become_slave(&self) {
         self.begin_term(false);
     }

@@ -1,6 +1,5 @@
-//! Part of journal repair. When records of the journal (the metadata changes in the commit log) are lost, this fills in
-//! topics, groups and offsets from the JSON files that the broker exports to `config/`. Those files may be some seconds
-//! older than the last change.
+//! Part of journal repair. When records of the journal are lost, this fills in topics, groups and offsets from the
+//! exports. Those files may be some seconds older than the last change.
 
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::body::{ConsumerOffsetWrapper, DelayOffsetWrapper};
@@ -10,8 +9,7 @@ use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Item, OffsetTable, Table};
 
-/// Merges the exported files into the broker's in-memory metadata tables. Returns a line for the operator about each
-/// restored or removed item.
+/// Returns a line for the operator about each restored or removed item.
 pub(crate) fn restore_from_exports(
     journal: &Journal<StoreLog>,
 ) -> Result<Vec<String>, AtomicFileError> {
@@ -46,8 +44,7 @@ pub(crate) fn restore_from_exports(
     Ok(report_lines)
 }
 
-/// Merges one file into its table. A file that is at least as new as the table replaces it; an older file only adds
-/// missing items.
+/// A file that is at least as new as the table replaces it; an older file only adds missing items.
 fn merge_exported_table<V: Item>(
     exports: &Exports,
     file: &str,

@@ -1,8 +1,7 @@
-//! Appends copies of waiting (delayed, timed or transactional) messages to the commit log, to deliver them or to move
-//! them out of an old file. Until it is copied, a waiting message *pins* its log file: the file cannot be deleted.
+//! Appends copies of waiting messages to the commit log, to deliver them or to move them out of an old file.
 //!
-//! Each copy carries an `Origin` that identifies its original. From that, the journal (the broker's record of metadata
-//! changes) learns that the original no longer waits.
+//! Each copy carries an `Origin` that identifies its original. From that, the journal learns that the original no
+//! longer waits.
 
 use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
 
@@ -25,7 +24,7 @@ pub(crate) enum DiskAllowance {
 }
 
 impl Log {
-    /// Locks the journal for appending copies. Fails while the store refuses messages.
+    /// Fails while the store refuses messages.
     pub(crate) fn writer_for_copies(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
         self.check_accepts_messages()?;
         self.journal.writer()
@@ -63,7 +62,6 @@ impl Log {
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };
-            // A copy carries its encoded `Origin` in the record field `prepared_transaction_offset`.
             let origin = Origin::decode(copy.prepared_transaction_offset);
             writer.record_progress(
                 origin.and_then(|origin| {

@@ -1,5 +1,4 @@
-//! Refuses requests, and explains why to the operator, while a corrupt range of the commit log awaits repair from
-//! another member of the broker set (a master and its slaves).
+//! Refuses requests, and explains why, while a damaged range of the commit log awaits repair from another member.
 
 use std::ops::Range;
 
@@ -10,7 +9,7 @@ use crate::base::Refusal;
 use super::Log;
 
 impl Log {
-    /// Returns the operator message for the first unrepaired corrupt range, if any. While there is such a range, this
+    /// Returns the operator message for the first unrepaired damaged range, if any. While there is such a range, this
     /// broker's consume queues may lack messages that another member has.
     pub(crate) fn unrepaired_corruption(&self) -> Option<String> {
         Some(awaiting_repair_message(
@@ -18,8 +17,8 @@ impl Log {
         ))
     }
 
-    /// Fails while the commit log is corrupt, or records are missing from the journal (the log of metadata changes).
-    /// Call this before an operation that needs complete data: serving a consumer or a backup, or becoming master.
+    /// Fails while the commit log is damaged, or the journal has a gap. Call this before an operation that needs
+    /// complete data: serving a consumer or a backup, or becoming master.
     pub(crate) fn refuse_while_corrupt(&self) -> Result<(), Refusal> {
         let journal_gap = self
             .journal
@@ -32,7 +31,6 @@ impl Log {
     }
 }
 
-/// The operator message for a corrupt range that awaits repair: the cause and the remedies.
 pub(crate) fn awaiting_repair_message(corrupt_range: &Range<i64>) -> String {
     format!(
         "the log is damaged from offset {} to {}, and a member of this broker's set that may have a sound copy does not answer. \

@@ -28,7 +28,6 @@ pub(crate) struct DurabilityWait {
 }
 
 impl DurabilityWait {
-    /// Whether there is anything to wait for.
     pub(crate) fn must_wait(&self) -> bool {
         self.needs_fsync || self.slave_deadline.is_some()
     }
@@ -38,7 +37,7 @@ impl DurabilityWait {
 pub(crate) type WaitOutcome = Result<i32, Refusal>;
 
 impl Log {
-    /// Returns the wait that is required for records whose append began at `started`.
+    /// `started` is when the append began.
     pub(crate) fn required_wait(&self, config: &BrokerConfig, started: Instant) -> DurabilityWait {
         let store_config = &config.store;
         let needs_replication = store_config.broker_role == BrokerRole::SyncMaster;
@@ -73,7 +72,6 @@ impl Log {
         on_done: impl FnOnce(&Self, WaitOutcome) + Send + 'static,
     ) {
         let log = self.clone();
-        // The waits are chained: first the fsync, then this closure.
         let wait_for_slaves = move |result: WaitOutcome| match (result, required.slave_deadline) {
             (Ok(code), Some(deadline)) => {
                 let log_for_callback = log.clone();
@@ -113,8 +111,6 @@ impl Log {
     pub(crate) fn outcome_for_producer(&self, result: WaitOutcome) -> WaitOutcome {
         let code = result?;
         let store_config = &self.config.get().store;
-        // A failover may lose the message if it needed more than one replica, or if this broker can no longer write as
-        // master.
         let may_be_lost =
             || store_config.min_in_sync_replicas > 1 || self.check_changes_allowed().is_err();
         if code == response::FLUSH_SLAVE_TIMEOUT
@@ -127,7 +123,7 @@ impl Log {
         Ok(code)
     }
 
-    /// Captures the durability requirements. Call this before making a change whose answer waits for durability.
+    /// Call this before making a change whose answer waits for durability.
     pub(crate) fn capture_durability(&self) -> Durability {
         Durability {
             config: self.config.to_arc(),
@@ -155,7 +151,6 @@ impl Durability {
         }
     }
 
-    /// Binds the requirements to a change that ends at the log offset `end`.
     pub(crate) fn for_change_ending_at(self, end: i64) -> PendingChange {
         PendingChange(Some((self, end)))
     }
@@ -169,13 +164,11 @@ impl Durability {
         }
     }
 
-    /// Whether an appended change may be answered at once.
     pub(crate) fn needs_no_wait(&self, log: &Log) -> bool {
         let required = self.required_wait(log);
         !required.must_wait() && !required.lacks_slave && !self.config.is_slave()
     }
 
-    /// Whether the change needs a slave, and there is none.
     pub(crate) fn lacks_slave(&self, log: &Log) -> bool {
         self.required_wait(log).lacks_slave
     }
@@ -215,14 +208,12 @@ impl PendingChange {
     /// Nothing was changed.
     pub(crate) const NONE: Self = Self(None);
 
-    /// Whether the change may be answered at once.
     pub(crate) fn is_durable(&self, log: &Log) -> bool {
         self.0
             .as_ref()
             .is_none_or(|(durability, _)| durability.needs_no_wait(log))
     }
 
-    /// Waits until the change is durable. Fails if that cannot be confirmed.
     pub(crate) async fn wait(&self, log: &Arc<Log>) -> Result<(), Refusal> {
         match &self.0 {
             Some((durability, end)) => durability.wait(log, *end).await,
@@ -231,7 +222,6 @@ impl PendingChange {
     }
 }
 
-/// Turns the response code of a finished wait into a refusal, unless the change is as durable as `required`.
 fn code_to_result(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
     let (code, kind, reason) = match code {
         response::SUCCESS if !required.lacks_slave => return Ok(()),

@@ -1,6 +1,4 @@
-//! Exports the metadata tables (topics, groups, consumer offsets and delay offsets) to RocketMQ's JSON files in
-//! `config/`, periodically and at shutdown. The source of truth is the *journal*: the records of metadata changes in
-//! the commit log.
+//! Writes the exports of topics, groups, consumer offsets and delay offsets, periodically and at shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +17,6 @@ use super::Log;
 /// If an export takes time `t`, the table's next export starts no sooner than `THROTTLE_FACTOR * t` after it began.
 const THROTTLE_FACTOR: u32 = 20;
 
-/// When a file is exported next, and the version of its table at the last export.
 #[derive(Clone, Copy)]
 struct ExportSchedule {
     name: &'static str,
@@ -29,7 +26,6 @@ struct ExportSchedule {
 }
 
 impl Log {
-    /// Exports the tables that have changed, until the broker stops.
     pub(crate) async fn export_periodically(
         self: &Arc<Self>,
         stopping: &CancellationToken,
@@ -97,8 +93,7 @@ impl Log {
 
     /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // Do not export while the journal has lost records (a gap). The tables may then be incomplete, and the repair
-        // needs the earlier files.
+        // With a gap in the journal, the tables may be incomplete, and the repair needs the earlier files.
         if self.journal.gap().is_some() {
             return false;
         }
@@ -118,7 +113,6 @@ impl Log {
             .is_ok()
     }
 
-    /// Exports all tables, at shutdown.
     pub(crate) fn export_all(&self) {
         for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
             self.export(name);
@@ -136,7 +130,6 @@ impl Log {
     }
 }
 
-/// The content of the file with this name.
 pub(super) fn table_json(tables: &Tables, name: &str, flavour: Flavour) -> Vec<u8> {
     match name {
         TOPICS => tables.topics.to_body().to_json_pretty(flavour),

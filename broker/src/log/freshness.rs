@@ -21,7 +21,6 @@ pub(super) enum Freshness {
 }
 
 impl Freshness {
-    /// Whether applying the journal up to the log offset `dispatched` completes a catch-up.
     pub(super) fn catches_up_at(self, dispatched: i64) -> bool {
         matches!(self, Self::CatchingUp { master_end } if dispatched >= master_end)
     }

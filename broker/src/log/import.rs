@@ -1,8 +1,4 @@
-//! At startup, imports the metadata tables (topics, groups and offsets) from the JSON files in `config/`.
-//!
-//! Normally the tables are built from the journal (the metadata records in the commit log), and the files are only
-//! exports, whose checksums the broker saves in a checksum file. A file that does not match its checksum is "foreign":
-//! an operator, RocketMQ or an earlier release has written it, and it may replace its table.
+//! At startup, imports the tables from the JSON files in `config/` that are foreign (see `exports`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,7 +20,6 @@ use crate::state::{Entries, Item, Table, system_groups, system_topics};
 use super::export::table_json;
 use super::exports::legacy;
 
-/// How many of the changes that a file makes are logged.
 const MAX_LOGGED_CHANGES: usize = 100;
 
 /// Replaces each table whose file is foreign and acceptable, and all tables if the log has no journal.
@@ -81,7 +76,7 @@ pub(crate) fn import_files(
     Ok(())
 }
 
-/// Logs what an imported file has changed. No checksum can distinguish an edit from corruption, so an operator has to
+/// Logs what an imported file has changed. No checksum can distinguish an edit from damage, so an operator has to
 /// see this.
 fn log_changes(path: &Path, before: &Value, after: &Value) {
     let mut changes = Vec::new();
@@ -132,12 +127,11 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
     false
 }
 
-/// The reason why this broker accepts no edited files, or `None` if it accepts them.
 fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     if config.store.enable_controller_mode {
-        // With elected masters, refuse edits once the store has taken part in replication (it has master epochs) and
-        // has exported its files. Corruption looks like an edit, and would replace the intact tables of all replicas if
-        // this broker were elected.
+        // With elected masters, refuse edits once the store has taken part in replication and has exported its files.
+        // Damage looks like an edit, and would replace the intact tables of all replicas if this broker were
+        // elected.
         (log.has_epochs() && log.exports.has_checksums()).then_some(
             "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
         )

@@ -1,14 +1,8 @@
-//! Periodic maintenance of the journal: the metadata changes in the commit log, from which the metadata tables are
-//! built. A *snapshot* is a full copy of the tables in the journal. The log must be kept from the latest snapshot on,
-//! so old log files can be deleted only after a newer snapshot is written.
+//! Periodic maintenance of the journal. The log must be kept from the latest snapshot on, so old log files can be
+//! deleted only after a newer snapshot is written.
 //!
-//! On each tick, a background task calls:
-//!
-//! 1. `advance_retention`, which tells the store which log files are still needed.
-//! 2. `has_work`, and stops there if nothing is to be done.
-//! 3. `maintain`, on a blocking thread. A slave applies new journal records. A master writes a snapshot if one is due,
-//!    and then the buffered offset commits.
-//! 4. `record_tick_outcome`, with the result.
+//! On each tick, a slave applies new journal records. A master writes a snapshot if one is due, and then the buffered
+//! offset commits.
 //!
 //! A broker without a snapshot may have imported its tables from the JSON files in `config/`. `is_from_log` is true
 //! once the journal alone is enough to rebuild the tables. The JSON files are then *marked as exports*: their checksums
@@ -24,17 +18,16 @@ use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 use super::Log;
 
-/// The disk counts as nearly full when it has room for fewer log files than this.
 const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Makes the next tick write a snapshot: for a slave whose log has none, or to make corrupt journal records
+    /// Makes the next tick write a snapshot: for a slave whose log has none, or to make damaged journal records
     /// unnecessary.
     pub(crate) fn request_snapshot(&self) {
         self.snapshot_requested.store(true, Ordering::Release);
     }
 
-    /// Records the outcome of a tick. Of several failures in a row, only the first is logged.
+    /// Of several failures in a row, only the first is logged.
     pub(crate) fn record_tick_outcome(&self, outcome: Result<(), Refusal>) {
         // A refusal during a handover or a shutdown is not a failure.
         let failure = outcome.err().filter(|refusal| !refusal.is_transient());
@@ -56,7 +49,6 @@ impl Log {
         tick_error.or_else(|| self.journal.gap().as_ref().map(Gap::operator_message))
     }
 
-    /// Makes [`Log::advance_retention`] keep the log from this offset on, for the archiver.
     pub(crate) fn hold_for_archive(&self, from: i64) {
         self.archive_from.store(from, Ordering::Release);
     }
@@ -166,7 +158,6 @@ impl Log {
             .writer()
             .map(|writer| self.is_snapshot_due(&writer))
         else {
-            // Only a master gets a writer. A slave applies the new records.
             let dispatched = self.store.dispatcher().position().get();
             self.journal.catch_up_and_mark_exports()?;
             self.record_applied(dispatched);

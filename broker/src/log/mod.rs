@@ -1,26 +1,7 @@
 //! The layer through which the broker writes to the commit log. It joins the store, the waits for fsync and
-//! replication, and the *journal*: the records in the commit log from which the metadata tables (topics, groups,
-//! offsets and more) are built.
+//! replication, and the journal, which is the only way to change the tables.
 //!
-//! | module | what |
-//! |---|---|
-//! | `records` | builds, appends and reads single records |
-//! | `exports` | tracks the JSON copies of the tables in `config/`, which have RocketMQ's format |
-//! | `journal` | builds the tables from the log, and is the only way to change them |
-//! | `slaves` | the connected slaves, and the changes that wait for them |
-//! | `durable` | waits until a change is flushed and replicated as configured |
-//! | `catch_up` | whether the tables have caught up with the catalog, the cluster-wide settings at the name servers |
-//! | `freshness` | whether a slave's queues and tables have caught up with its elected master |
-//! | `copies` | appends copies of delayed and transactional messages |
-//! | `damage` | refusals while a corrupt part of the log awaits repair |
-//! | `maintenance` | periodic work on the journal |
-//! | `expiry_clock` | the time by which messages expire |
-//! | `old_files` | which log files this broker or a slave would delete |
-//! | `scrub` | the rate and results of the background scan for corruption |
-//! | `purged` | whether a record that is still in the log is logically deleted |
-//! | `standby` | how far the copy at a second site is behind |
-//! | `import`, `export` | read the tables from the JSON files, and write them there |
-//! | `complete` | fills in the tables from those files when journal records are lost |
+//! A waiting message or the newest snapshot *pins* its log file, which then cannot be deleted.
 
 mod catch_up;
 mod complete;
@@ -66,7 +47,6 @@ pub(crate) use expiry_clock::ExpiryClock;
 pub(crate) use import::import_files;
 pub(crate) use purged::is_target_topic_deleted;
 
-/// The log of a running broker.
 pub(crate) struct Log {
     config: Arc<Config<BrokerConfig>>,
     clock: Clock,
@@ -79,11 +59,10 @@ pub(crate) struct Log {
     pub(crate) last_backup_ms: AtomicI64,
     pub(crate) standby: standby::StandbyWatch,
     freshness: Mutex<Freshness>,
-    /// Why the journal's last maintenance tick has failed.
     tick_error: Mutex<Option<String>>,
-    /// Whether a slave has asked the master to write a full snapshot of the tables to the journal.
+    /// Whether a slave has asked for a snapshot.
     snapshot_requested: AtomicBool,
-    /// The log from this offset on must be kept, because it is not uploaded to the archive (long-term storage) yet.
+    /// The log from this offset on must be kept, because it is not uploaded to the archive yet.
     archive_from: AtomicI64,
     slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
@@ -132,12 +111,10 @@ impl Log {
         self.journal.tables()
     }
 
-    /// The settings as they are now.
     pub(crate) fn config(&self) -> Arc<BrokerConfig> {
         self.config.to_arc()
     }
 
-    /// The end of the commit log.
     pub(crate) fn end(&self) -> i64 {
         self.store.log().max_offset().get()
     }
@@ -149,7 +126,6 @@ impl Log {
         self.journal.writer()
     }
 
-    /// Refuses changes on a slave.
     pub(crate) fn refuse_on_slave(&self) -> Result<(), Refusal> {
         if self.config.get().is_slave() {
             return Err(Refusal::error(
@@ -173,8 +149,6 @@ impl Log {
     /// Fails if a metadata change could not become durable. A full disk does not count, since space is reserved for the
     /// journal.
     pub(crate) fn check_changes_allowed(&self) -> Result<(), Refusal> {
-        // `shut` returns why the store's write gate is closed. `Slave`: this broker is a slave or is handing over its
-        // role. `FewCopies`: too few replicas are available.
         match self.store.log_store().gate().shut() {
             Some((Shut::Slave | Shut::FewCopies, why)) => Err(Refusal::from_append_error(
                 &self.store,
@@ -184,7 +158,6 @@ impl Log {
         }
     }
 
-    /// Fails while the store accepts no messages from producers.
     pub(crate) fn check_accepts_messages(&self) -> Result<(), Refusal> {
         let gate = self.store.log_store().gate();
         gate.check()

@@ -1,9 +1,7 @@
 //! Tracks how much of the commit log retention wants to delete, on this broker and on its slaves.
 //!
-//! An old log file is *pinned*, and cannot be deleted, while it holds an undelivered delayed message, an open
-//! transaction or the current snapshot of the broker's metadata. Only the master can unpin the file, by copying those
-//! records to the end of the log. A slave may have a smaller disk and need to delete sooner, so it sends the master a
-//! `DeletionRequest`.
+//! Only the master can unpin an old log file, by copying the records that pin it to the end of the log. A slave may
+//! have a smaller disk and need to delete sooner, so it sends the master a `DeletionRequest`.
 
 use std::time::Duration;
 
@@ -35,7 +33,6 @@ impl Log {
         (request.received.elapsed() < REQUEST_TTL).then_some(request.below)
     }
 
-    /// Records the deletion offset that a slave's acknowledgement carries.
     pub(crate) fn record_slave_deletion_request(&self, below: i64) {
         // Accept only an offset within the log. With an offset beyond the end, records copied to the end would still
         // lie below it, and would be copied again and again.

@@ -1,9 +1,8 @@
 //! Decides whether a record that is still in the commit log is logically deleted: it lies below its topic's low
-//! watermark, which expiry and purges raise, or its topic was deleted. Also records purges for the archive (tiered
-//! storage) in the journal, the broker's log of metadata changes.
+//! watermark, which expiry and purges raise, or its topic was deleted. Also records purges for the archive in the
+//! journal.
 //!
-//! Delayed, timed and half (uncommitted transactional) messages first *wait* in an internal topic. Their property
-//! `REAL_TOPIC` names their target topic.
+//! A waiting message names its target topic in the property `REAL_TOPIC`.
 
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::added;
@@ -24,8 +23,6 @@ impl Log {
     /// With `None`, everything below the watermark becomes unrecoverable. The caller passes the purge's time as
     /// `before_ms` if expiry may already have moved the watermark past that time. Archive segments that begin at or
     /// after it then stay recoverable.
-    ///
-    /// The result lets the caller wait until the change is durable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -52,7 +49,6 @@ impl Log {
         let tables = self.tables();
         let log_offset = message.physical_offset();
         let Some(is_wait_over) = self.is_wait_over(message) else {
-            // An ordinary message, stored directly in its topic.
             return internal::is_topic_deleted(
                 &self.store,
                 message.topic(),
@@ -95,7 +91,6 @@ pub(crate) fn is_target_topic_deleted(record: &MessageView, store: &Store) -> bo
     let properties = record.properties();
     let log_offset = PhysicalOffset(record.physical_offset());
     let is_deleted = |topic| internal::is_topic_deleted(store, topic, log_offset);
-    // `added` looks up a property that the broker has appended to the message.
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)
             || topic.starts_with(name::RETRY_PREFIX)

@@ -1,4 +1,4 @@
-//! Runs the store's scrub, a background check of the commit log, consume queues and index for corruption, at the
+//! Runs the store's scrub, a background check of the commit log, consume queues and index for damage, at the
 //! configured rate. A *pass* checks the whole store once, in small steps. Faults found in queues or index are reported
 //! to operators as a warning.
 
@@ -26,7 +26,6 @@ const STEP_BYTES: u64 = 960 << 10;
 /// continuously.
 const MIN_FILES_PER_PASS: i64 = 16;
 
-/// The scrub of a broker's store.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     remaining_bytes: AtomicI64,
@@ -113,7 +112,6 @@ impl Scrub {
         Ok(())
     }
 
-    /// The bytes of the log that the present pass has still to check.
     pub(crate) fn remaining_bytes(&self) -> i64 {
         self.remaining_bytes.load(Ordering::Relaxed)
     }
@@ -126,7 +124,7 @@ impl Scrub {
         ))
     }
 
-    /// A warning if corruption was recently found in the consume queues or the index.
+    /// A warning if damage was recently found in the consume queues or the index.
     pub(crate) fn warning(&self, store: &Store) -> Option<String> {
         let recent = fault_count(store).saturating_sub(self.cleared_faults.load(Ordering::Relaxed));
         (recent > 0).then(|| {
@@ -143,7 +141,7 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64)
 }
 
-/// The number of faults that startup, readers and the scrub have found in consume queues and index. Corruption of the
+/// The number of faults that startup, readers and the scrub have found in consume queues and index. Damage to the
 /// commit log is tracked separately.
 fn fault_count(store: &Store) -> u64 {
     let counters = check_counters(store);

@@ -1,9 +1,4 @@
 //! The content of `clock.txt`: what a broker remembers about time across restarts.
-//!
-//! If the wall clock *steps* (jumps) forward, stored messages look older than they are, and retention would delete them
-//! early. After a step, the broker therefore distrusts its clock, and collects further steps in a `ClockStep`. When the
-//! step is undone or a probation time has passed, it trusts the clock again, and turns what remains of the steps into
-//! `Corrections` of the messages' ages.
 
 use crate::state::{Correction, Corrections};
 

@@ -2,8 +2,8 @@
 //! because it was written under a longer one. This file does no I/O.
 //!
 //! Suppose that a master keeps messages for 168 hours, and a broker configured with 72 takes over at log offset 5000.
-//! It must not delete the older messages early. So masters record a list of `RetentionPeriod`s in the replicated
-//! metadata, each of which keeps the log below `end_offset` for `hours`. Here the list becomes:
+//! It must not delete the older messages early. So masters record a list of `RetentionPeriod`s in the journal, each of
+//! which keeps the log below `end_offset` for `hours`. Here the list becomes:
 //!
 //! 1. 168 hours below offset 5000. This period is *closed*.
 //! 2. 72 hours without an end (`end_offset` is `OPEN`). This last period is *open*, and covers future messages too.
@@ -43,8 +43,7 @@ pub(super) struct RetentionOrigin {
 }
 
 impl RetentionOrigin {
-    /// The periods that apply to a master, given the `recorded` periods, its `fileReservedTime` (`hours`) and the
-    /// offset range of its log.
+    /// `hours` is the master's `fileReservedTime`.
     pub(super) fn periods_for_master(
         &self,
         recorded: &[RetentionPeriod],
@@ -55,7 +54,6 @@ impl RetentionOrigin {
             hours,
             ..IMPLIED_RETENTION
         };
-        // An admin request sets the retention for the whole log.
         if self.request_overrides(recorded) {
             return vec![RetentionPeriod {
                 is_set_by_admin: true,
@@ -81,7 +79,6 @@ impl RetentionOrigin {
                 ..last
             });
         }
-        // Keep only the periods that are longer than the new setting, and still cover some of the log.
         periods.retain(|period| period.hours > hours && period.end_offset > log.start);
         periods.push(configured);
         periods

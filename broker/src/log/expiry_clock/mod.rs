@@ -2,22 +2,14 @@
 //! comparing timestamps with the wall clock could delete data too early, so there are three safeguards:
 //!
 //! * While the wall clock seems wrong, for example after a jump, expiry is *suspended*.
-//! * A *correction* marks a part of the log as younger than its timestamps say: the clock was behind when it was
-//!   written, or it comes from a backup.
-//! * A *retention period* records under which `fileReservedTime` a part of the log was written, so that a new master
-//!   with a lower setting does not delete that part sooner.
+//! * A correction is recorded if the clock was behind when a part of the log was written, or if that part comes from a
+//!   backup.
+//! * Retention periods keep a new master with a lower `fileReservedTime` from deleting older parts of the log sooner.
 //!
-//! Corrections and retention periods are replicated through the *journal*, the metadata records in the commit log.
+//! Corrections and retention periods are replicated through the journal. A *step* is a jump of the wall clock.
 //!
 //! A background task runs once a second (a *tick*) and saves the clock's history to `clock.txt`. That file also records
 //! until when ordered consumers renewed their queue locks, so that the locks can expire on time after a restart.
-//!
-//! | module | what |
-//! |---|---|
-//! | `watch` | compares the wall clock with the monotonic one, the name servers and the log |
-//! | `history` | the clock state that is saved across restarts |
-//! | `log_times` | the longer `fileReservedTime` of earlier masters |
-//! | `recording` | replicates corrections and retention periods through the metadata journal |
 
 mod history;
 mod log_times;
@@ -59,7 +51,6 @@ pub(crate) struct ExpiryClock {
     store: Arc<Store>,
     file: SavedFile,
     monitor: Mutex<ClockMonitor>,
-    /// The corrections and retention periods that the journal has recorded.
     expiry_state: Arc<ExpiryTable>,
     retention_origin: Mutex<RetentionOrigin>,
     locks: Arc<QueueLocks>,
@@ -95,7 +86,6 @@ impl ExpiryClock {
                 ..IMPLIED_RETENTION
             }]));
         }
-        // A restore from a backup leaves the marker file `RESTORED`.
         let is_restored = settings.store.store_path_root_dir.join(RESTORED).exists();
         // Who wrote the existing log decides what a lower `fileReservedTime` means. If it was this broker's last run,
         // the operator has lowered it on purpose, and it may apply to existing messages. Another broker's messages keep
@@ -169,9 +159,6 @@ impl ExpiryClock {
         };
     }
 
-    /// The retention periods that apply to this broker. A master combines the recorded periods with its own setting. A
-    /// slave that may be elected follows all of them. Any other slave may deliberately keep less than its master is
-    /// configured to.
     fn retention_periods(&self) -> Vec<RetentionPeriod> {
         let config = self.config.to_arc();
         let recorded = self.expiry_state.retention_periods();
@@ -206,8 +193,8 @@ impl ExpiryClock {
     /// replicated, so this is an upper bound.
     pub(crate) fn last_lock_renewal_ms(&self) -> i64 {
         let now_ms = self.clock.now_ms();
-        // The saved time is valid only if no other broker can have been master since. A store without epochs (master
-        // terms) was never replicated.
+        // The saved time is valid only if no other broker can have been master since. A store without epochs was never
+        // replicated.
         let is_unreplicated =
             self.store.log_store().epochs().is_none() && !self.config.get().is_slave();
         match self.locks_renewed_ms {
@@ -223,13 +210,12 @@ impl ExpiryClock {
         (self.locks.count() > 0).then(|| (next_tick_ms / LOCKS_STEP_MS + 1) * LOCKS_STEP_MS)
     }
 
-    /// Why expiry is suspended, if it is.
     pub(crate) fn suspension_reason(&self) -> Option<String> {
         Some(self.ages().err()?.to_string())
     }
 
-    /// Passes a name server's time to the monitor. Only a server on another machine has an independent clock, and can
-    /// confirm that the broker's apparent downtime was real.
+    /// Only a server on another machine has an independent clock, and can confirm that the broker's apparent downtime
+    /// was real.
     pub(crate) fn record_name_server_time(
         &self,
         server: &str,
@@ -246,7 +232,6 @@ impl ExpiryClock {
         }
     }
 
-    /// Logs suspensions and saves the history, until the broker stops.
     async fn run_monitor(self: Arc<Self>, stopping: CancellationToken) {
         let mut saved = String::new();
         let mut was_suspended = false;

@@ -1,14 +1,5 @@
-//! Writes what a master knows about message expiry to the *journal*, the replicated metadata records in the commit log.
-//! Its successor may have other settings and another clock, and would otherwise expire messages early. There are two
-//! kinds of `ExpiryEdit`:
-//!
-//! - *Retention periods*: the `fileReservedTime` that applies to each part of the log. If the configuration lowers it,
-//!   older messages can keep the longer time, so there may be several periods.
-//! - *Corrections*: parts of the log that were written while the clock was behind, and so are younger than their
-//!   timestamps say. The clock *monitor* detects them.
-//!
-//! `expiry_clock` has the current values, and the table `expiry` has the *recorded* ones. Once a second, a master
-//! writes those that differ.
+//! Once a second, a master writes its retention periods and corrections to the journal, if they differ from the
+//! recorded ones. Its successor may have other settings and another clock, and would otherwise expire messages early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +13,6 @@ use crate::state::{Change, ExpiryEdit, topic_retention_hours};
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Log {
-    /// Monitors the wall clock and writes changes to the journal, until the broker stops.
     pub(crate) async fn run_expiry_clock(self: Arc<Self>, stopping: CancellationToken) {
         let record = async {
             loop {
@@ -63,7 +53,6 @@ impl Log {
         former.filter(|_| topic_hours.is_none()).unwrap_or(0)
     }
 
-    /// The edits that bring the journal up to date with this master's retention periods and corrections.
     fn pending_expiry_edits(&self) -> Vec<ExpiryEdit> {
         if self.config.get().is_slave() {
             return Vec::new();
@@ -77,7 +66,7 @@ impl Log {
         periods.into_iter().chain(corrections).collect()
     }
 
-    /// Writes the pending edits to the journal. Blocks on disk I/O.
+    /// Blocks on disk I/O.
     pub(crate) fn write_expiry_edits(&self) -> Result<(), Refusal> {
         let mut writer = self.writer()?;
         for edit in self.pending_expiry_edits() {

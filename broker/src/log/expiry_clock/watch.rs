@@ -4,19 +4,15 @@
 //! A message's age is the wall clock minus its timestamp, so a clock that jumps a week ahead would expire a week of
 //! messages early. There are two defences:
 //!
-//! - A *step*, a jump of the wall clock, suspends expiry until it is undone, or until the clock has kept its new time
-//!   for a *probation* period. Further jumps meanwhile are added to the same step. A clock that is ahead of the name
-//!   servers (*skew*) suspends expiry too.
-//! - A *correction* keeps the jump from ageing messages once expiry resumes. It says that the timestamps in a range of
-//!   the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`. Corrections
-//!   are replicated through the *journal*, the metadata records in the commit log.
+//! - A step suspends expiry until it is undone, or until the clock has kept its new time for a *probation* period.
+//!   Further jumps meanwhile are added to the same step. A clock that is ahead of the name servers (*skew*) suspends
+//!   expiry too.
+//! - A correction keeps the jump from ageing messages once expiry resumes. It says that the timestamps in a range of
+//!   the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
 //!
 //! Each source of time covers a case that the others miss. The monotonic clock reveals a jump, but only within one boot
 //! of the machine. The name servers reveal a clock that was wrong from the boot on. The log's timestamps show a slave
 //! that its master's clock went back.
-//!
-//! `ClockMonitor::new` judges the time since the last run. After that, the broker calls `observe` whenever it needs
-//! message ages, and `record_name_server_time` when a name server answers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,7 +37,6 @@ const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
 /// A name server's time is discarded once it is this much older than the newest answer of any name server.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
 
-/// The clocks and the log at one moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sample {
     pub(super) clock: ClockReading,
@@ -50,7 +45,6 @@ pub(super) struct Sample {
     pub(super) stored_ms: i64,
 }
 
-/// Why expiry is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspension {
     Stepped { by_ms: i64 },
@@ -187,7 +181,6 @@ impl ClockMonitor {
         }
     }
 
-    /// The saved boot record, if the machine has not rebooted since.
     fn same_boot(&self) -> Option<Boot> {
         self.history
             .boot
@@ -208,13 +201,12 @@ impl ClockMonitor {
         }
     }
 
-    /// The later of the local wall clock and the time of the name servers.
     fn latest_known_time_ms(&self, now: ClockReading) -> i64 {
         now.wall_ms
             .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
     }
 
-    /// The edit that writes this broker's corrections to the journal, or `None` if the journal is up to date.
+    /// `None` if the journal is up to date.
     pub(super) fn pending_edit(
         &mut self,
         mut recorded: BTreeMap<i64, Corrections>,
@@ -238,8 +230,6 @@ impl ClockMonitor {
         })
     }
 
-    /// Processes a new sample: detects and resolves steps, and updates the history. Returns the calculator for message
-    /// ages, or why expiry is suspended.
     pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last_sample.clock);
         if step_ms.abs() > TOLERANCE_MS {
@@ -274,7 +264,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Records a name server's time. `wall_ms` is `None` for RocketMQ and earlier releases, which send none.
+    /// `wall_ms` is `None` for RocketMQ and earlier releases, which send none.
     pub(super) fn record_name_server_time(
         &mut self,
         server: &str,

@@ -16,7 +16,6 @@ use minimq_protocol::crc::body_crc;
 
 use crate::state::{Entries, Item};
 
-/// One change of a table.
 struct Line<'l> {
     /// Version of the table before the change.
     before: DataVersion,
@@ -25,7 +24,6 @@ struct Line<'l> {
 }
 
 impl<'l> Line<'l> {
-    /// Returns `None` if the line is corrupt.
     fn parse(line: &'l [u8]) -> Option<Self> {
         let (checksum, text) = line.split_at_checked(9)?;
         let checksum = std::str::from_utf8(checksum).ok()?.strip_suffix(' ')?;
@@ -82,12 +80,10 @@ pub(crate) fn replay<V: Item>(
     Ok(version)
 }
 
-/// Whether `table_file` has any journal file.
 pub(crate) fn exists(table_file: &Path) -> Result<bool, AtomicFileError> {
     Ok(!journal_paths(table_file)?.is_empty())
 }
 
-/// Removes the journal files of `table_file`.
 pub(crate) fn remove(table_file: &Path) -> Result<(), AtomicFileError> {
     let remove =
         |path: PathBuf| fs::remove_file(&path).map_err(|error| io_error("remove", &path, error));

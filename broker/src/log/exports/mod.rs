@@ -1,7 +1,6 @@
-//! Tracks who wrote the JSON metadata files in `config/`. The broker keeps its metadata tables (topics, groups,
-//! offsets) as records in the commit log, called the *journal*, and also *exports* them to these files in RocketMQ's
-//! format. At startup an export is ignored, since the journal has the same data. A *foreign* file, written by an
-//! operator, RocketMQ or an earlier release, may be imported and replace its table.
+//! Tracks who wrote the JSON metadata files in `config/`. At startup an export is ignored, since the journal has the
+//! same data. A *foreign* file, written by an operator, RocketMQ or an earlier release, may be imported and replace its
+//! table.
 //!
 //! `config/exported.properties` lists the CRC-32 of each export. It is updated before the export is written, with the
 //! checksums of both the old and the new content, so that a crash in between does not make the export look foreign.
@@ -40,7 +39,6 @@ const CHECKSUM_FILE_HEADER: &str = "# Checksums of the files that the broker exp
 /// For each file, the checksums that it may have if it is an export.
 type Checksums = BTreeMap<&'static str, Vec<u32>>;
 
-/// The exported files of a store.
 #[derive(Debug)]
 pub(crate) struct Exports {
     folder: PathBuf,
@@ -77,7 +75,6 @@ impl Exports {
         self.folder.join(name)
     }
 
-    /// Whether this release has run on the store before.
     pub(crate) fn has_checksum_file(&self) -> bool {
         self.checksums.lock().is_some()
     }
@@ -100,7 +97,6 @@ impl Exports {
         Ok(self.checksum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
     }
 
-    /// Whether `topics.json` exists and no file is foreign.
     pub(crate) fn are_all_exported(&self) -> Result<bool, AtomicFileError> {
         for name in FILES {
             if self.is_foreign(name)? {
@@ -133,7 +129,6 @@ impl Exports {
                 self.checksum_of(name)?.into_iter().collect::<Vec<_>>(),
             );
         }
-        // Rewrite the checksum file only if it lacks the current checksum of some file.
         let is_listed = |(name, checksum): (&&str, &Vec<u32>)| {
             let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
             known.is_some_and(|known| checksum.iter().all(|checksum| known.contains(checksum)))
@@ -154,7 +149,6 @@ impl Exports {
     pub(crate) fn mark_for_import(&self) -> Result<(), AtomicFileError> {
         let mut checksums = self.checksums.lock();
         self.is_covered_by_journal.store(false, Ordering::Release);
-        // An empty checksum file makes every file foreign.
         if checksums
             .as_ref()
             .is_none_or(|checksums| !checksums.is_empty())

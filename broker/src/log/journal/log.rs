@@ -1,19 +1,6 @@
-//! The storage interface of the *journal* (`JournalLog`), and its implementation on the commit log (`StoreLog`). The
-//! journal holds changes and periodic snapshots of the broker's metadata, as ordinary records in queue 0 of an internal
-//! topic. Offsets are commit log offsets, unless they are called queue offsets.
-//!
-//! Besides appending and reading its records, the journal needs the store for four things:
-//!
-//! - Applying the changes that affect stored messages, such as the deletion of a topic.
-//! - Recovering delivery *progress*. The broker delivers or moves a delayed or transactional message by appending
-//!   a *copy* that names the original, and journals that fact later. If it fails in between, the next master finds the
-//!   copies with `scan_progress`, so that nothing is delivered twice.
-//! - Handling *gaps*: journal records that are lost or cannot be applied. A gap is repaired from a replica
-//!   (`corrupt_range`), or an operator accepts the loss (`accept`).
-//! - Superseding the *exports*, the metadata written as RocketMQ's JSON files in `config/`, which a start may otherwise
-//!   import.
-//!
-//! An *epoch* is the part of the log that one master wrote in one term.
+//! The storage interface of the journal (`JournalLog`), and its implementation on the commit log (`StoreLog`). Journal
+//! records are ordinary records in queue 0 of an internal topic. Offsets are commit log offsets, unless they are called
+//! queue offsets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -52,10 +39,9 @@ const RESERVE_DIVISOR: i64 = 16;
 /// The host in journal records. Real addresses would needlessly make the records of replicas differ.
 const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// How much of the log is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
-    /// Up to the confirmed offset, the limit of what consumers may see.
+    /// Up to the confirmed offset.
     Confirmed,
     End,
 }
@@ -69,7 +55,6 @@ pub(crate) enum RecordBody {
     Foreign,
 }
 
-/// What the journal needs of a log.
 pub(crate) trait JournalLog {
     fn start(&self) -> i64;
 
@@ -77,11 +62,9 @@ pub(crate) trait JournalLog {
 
     fn max_body_len(&self) -> usize;
 
-    /// For how many more bytes the disk has room.
     fn free_bytes(&self) -> i64;
 
-    /// How many bytes a new master scans for copies after [`Change::CopiesFollow`], the journal record that announces
-    /// them.
+    /// How many bytes a new master scans for copies after [`Change::CopiesFollow`].
     fn copy_scan_len(&self) -> i64;
 
     /// Appends a record and returns its range in the log. If the record `deletes` a topic, that topic's queue offsets
@@ -94,7 +77,7 @@ pub(crate) trait JournalLog {
     /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The range of the journal's last record, if crash recovery has truncated it as corrupt. No later record reveals
+    /// The range of the journal's last record, if crash recovery has truncated it as damaged. No later record reveals
     /// that gap, so it is remembered in a file.
     fn lost_tail(&self) -> Option<Range<i64>>;
 
@@ -125,15 +108,13 @@ pub(crate) trait JournalLog {
     /// The deleted topics that still have messages in the log, each with the offset below which they are deleted.
     fn deleted_topics(&self) -> Vec<(String, i64)>;
 
-    /// The queue offset of the oldest half (prepared transactional) message. The journal forgets the ended transactions
-    /// below it.
+    /// The queue offset of the oldest half message. The journal forgets the ended transactions below it.
     fn min_half_offset(&self) -> i64;
 
     /// Records that the journal now includes everything in the exports, so that later starts do not import them.
     fn mark_exports_covered(&self) -> Result<(), Refusal>;
 }
 
-/// The log of a store.
 #[derive(Debug)]
 pub(crate) struct StoreLog {
     store: Arc<Store>,
@@ -167,7 +148,6 @@ impl StoreLog {
         })
     }
 
-    /// Whether an operator has accepted the loss of all these records.
     pub(crate) fn are_accepted(&self, gaps: &[Gap]) -> bool {
         self.gap_file.lock().are_accepted(gaps)
     }
@@ -176,7 +156,7 @@ impl StoreLog {
         self.gap_file.lock().accept(gaps)
     }
 
-    /// The log range to replace with a replica's bytes in order to repair a gap. It may include other corrupt records.
+    /// The log range to replace with a replica's bytes in order to repair a gap. It may include other damaged records.
     pub(crate) fn corrupt_range(&self, gap: &Gap) -> Option<Range<i64>> {
         let corrupt = self.store.log_store().damage().ranges();
         let mut known = corrupt.iter().map(|range| range.from.get()..range.to.get());
@@ -185,14 +165,14 @@ impl StoreLog {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
-        // Prefer a corrupt range that the store knows. Otherwise use the record's own range, extended back to the end
+        // Prefer a damaged range that the store knows. Otherwise use the record's own range, extended back to the end
         // of the log if recovery has truncated more than this record.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
     }
 
-    /// The unverified body of a corrupt record, if its length fields are still consistent. It hints at what was lost,
+    /// The unverified body of a damaged record, if its length fields are still consistent. It hints at what was lost,
     /// and must not be applied.
     pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
         let part = self
@@ -256,7 +236,7 @@ impl StoreLog {
     }
 
     /// If `record` commits a transaction, identifies that transaction through the half message that the record points
-    /// to. RocketMQ also records a commit in a separate "op" message, but that may not have reached this log.
+    /// to. RocketMQ also records a commit in a separate op message, but that may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
@@ -347,7 +327,7 @@ impl JournalLog for StoreLog {
         };
         // A producer may have sent an ordinary message to the journal's topic. The field `prepared_transaction_offset`
         // tells the two apart. In a journal record it holds a negative tag, which `Origin::of` decodes. In a producer's
-        // message it is 0 or the offset of an earlier half message. Any other value is corruption.
+        // message it is 0 or the offset of an earlier half message. Any other value is damage.
         let is_foreign = (0..=range.start).contains(&record.prepared_transaction_offset());
         Ok(match Origin::of(&record) {
             Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),

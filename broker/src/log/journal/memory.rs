@@ -1,7 +1,5 @@
-//! An in-memory stand-in for the commit log, for unit tests and the election simulation. It backs the *journal*: the
-//! records of metadata changes (topics, groups, offsets) that a broker writes into its commit log, between the
-//! messages. Each entry takes one offset. There are no consume queues or files, so the `JournalLog` methods for those
-//! are stubs.
+//! An in-memory stand-in for the commit log, for unit tests and the election simulation. Each entry takes one offset.
+//! There are no consume queues or files, so the `JournalLog` methods for those are stubs.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -20,12 +18,9 @@ use super::{Journal, JournalLog, Origin, ReadLimit};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Content {
-    /// The body of a journal record.
     Journal(Bytes),
-    /// A record of the journal that cannot be read.
     Corrupt,
-    /// A message: `(topic, test id, origin)`. The broker delivers a delayed or transactional message by appending
-    /// a *copy* of it to its real topic. Only such a copy has an origin, the position of the original.
+    /// A message: `(topic, test id, origin)`. Only the copy of a waiting message has an origin.
     Message(&'static str, u32, Option<Origin>),
 }
 
@@ -44,16 +39,14 @@ pub(crate) struct MemoryLogState {
     pub(crate) confirmed: Option<usize>,
     /// Appends fail when the log has this length.
     pub(crate) max_entries: usize,
-    /// The epoch that new entries get.
     pub(crate) epoch: i64,
-    /// The size limit for the body of a journal record.
     pub(crate) max_body_len: usize,
     /// `(topic, log offset)` pairs: the topic's messages below that offset are deleted.
     pub(crate) deleted: Vec<(String, i64)>,
 }
 
 impl MemoryLogState {
-    /// Appends an entry and returns its offset range. At `max_entries`, fails like a broker that is no longer master.
+    /// At `max_entries`, fails like a broker that is no longer master.
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
         let offset = self.entries.len();
         let epoch = self.epoch;
@@ -65,7 +58,6 @@ impl MemoryLogState {
     }
 }
 
-/// A shared handle to the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<MemoryLogState>>);
 
@@ -98,7 +90,6 @@ impl JournalLog for MemoryLog {
         i64::MAX
     }
 
-    /// How far a new master scans the log for copies of delayed or transactional messages.
     fn copy_scan_len(&self) -> i64 {
         64
     }
@@ -127,7 +118,6 @@ impl JournalLog for MemoryLog {
             .collect())
     }
 
-    /// The range of the last replicated journal record that starts below the offset `below`.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
         Ok(self
             .record_ranges(0, ReadLimit::Confirmed)?
@@ -135,7 +125,7 @@ impl JournalLog for MemoryLog {
             .rfind(|range| range.start < below))
     }
 
-    /// Always `None`: no recovery truncates a corrupt last record of this log.
+    /// Always `None`: no recovery truncates a damaged last record of this log.
     fn lost_tail(&self) -> Option<Range<i64>> {
         None
     }
@@ -160,7 +150,6 @@ impl JournalLog for MemoryLog {
 
     fn restore_queue_ends(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
 
-    /// Reports the metadata changes that the copies in `range` imply: a copy marks its original as delivered.
     fn scan_progress(
         &self,
         range: Range<i64>,
@@ -192,12 +181,10 @@ impl JournalLog for MemoryLog {
         self.0.borrow().deleted.clone()
     }
 
-    /// Stub: there is no queue of half (uncommitted transactional) messages.
     fn min_half_offset(&self) -> i64 {
         0
     }
 
-    /// Stub: there are no exported metadata files to mark as included in the journal.
     fn mark_exports_covered(&self) -> Result<(), Refusal> {
         Ok(())
     }

@@ -1,14 +1,10 @@
-//! The metadata journal. Changes of topics, groups, offsets, locks, filters, messages in flight, and the progress of
-//! delayed messages and transactions are records of the commit log. The in-memory tables are derived from those
-//! records, so they are as durable as messages, and equal on all replicas.
-//!
-//! The crate `minimq_journal` has the format of the records, and defines *snapshot* and *gap*.
+//! The journal, from which the tables are built. The crate `minimq_journal` has the format of its records.
 //!
 //! A master appends a change and then applies it (`writer`). A broker that starts, follows a master or becomes master
 //! loads the newest snapshot and applies the records after it (`reader`).
 //!
-//! One kind of change is applied before it is written. A delayed or transactional message is delivered by appending
-//! a *copy* of it to its real topic, and the *progress* (which originals have been delivered) is journaled in batches:
+//! One kind of change is applied before it is written: the *progress* of waiting messages, which says which originals
+//! have been delivered. It is journaled in batches:
 //!
 //! 1. The master writes the marker `CopiesFollow`.
 //! 2. It appends copies, applies their progress to its tables, and buffers that progress.
@@ -16,13 +12,6 @@
 //!
 //! If the master fails before step 3, the next master finds the open marker, and recovers the progress from the copies
 //! after it.
-//!
-//! | module | what |
-//! |---|---|
-//! | `snapshot` | writes all tables |
-//! | `salvage` | recovery from gaps |
-//! | `log` | what the journal needs of the store; the simulation has its own |
-//! | `upkeep` | queries for the periodic maintenance |
 
 mod log;
 #[cfg(test)]
@@ -57,7 +46,6 @@ pub(crate) use writer::Writer;
 /// topic names.
 const BYTES_PER_OFFSET: usize = 64;
 
-/// The journal of one broker.
 #[derive(Debug)]
 pub(crate) struct Journal<L> {
     log: L,
@@ -101,7 +89,7 @@ struct State {
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
     /// The log offset of the snapshot record that lists the next offset of each consume queue, which a new slave needs
-    /// once the start of the log is deleted. Snapshots written by releases up to commit `5dcdc27` lack that record.
+    /// once the start of the log is deleted. Snapshots of earlier releases lack that record.
     queue_ends_at: Option<i64>,
     /// Set if this broker stopped being master with progress still buffered. Its tables then have changes that the log
     /// lacks, so `reload` must rebuild them.
@@ -113,12 +101,10 @@ struct State {
 }
 
 impl State {
-    /// The log offset up to which journal records were read or written.
     fn read_to(&self) -> i64 {
         self.last_record.as_ref().map_or(0, |last| last.end)
     }
 
-    /// Updates the positions after a record was read or written.
     fn advance_past(&mut self, range: &Range<i64>, head: &RecordHeader) {
         self.last_record = Some(range.clone());
         self.bytes_since_snapshot += range.end - range.start;
@@ -178,7 +164,6 @@ impl<L: JournalLog> Journal<L> {
                 .is_some_and(|snapshot| snapshot.start >= self.log.start())
     }
 
-    /// Log offset of the last record.
     pub(crate) fn last_record(&self) -> Option<i64> {
         self.lock().last_record.as_ref().map(|last| last.start)
     }
@@ -192,7 +177,6 @@ impl<L: JournalLog> Journal<L> {
         replace()
     }
 
-    /// Sets the source of the tables, and publishes the first gap if they are incomplete.
     fn set_source(&self, state: &mut State, source: TableSource) {
         state.source = source;
         let gap = state
@@ -213,28 +197,23 @@ impl<L: JournalLog> Journal<L> {
         *self.gap.borrow()
     }
 
-    /// All known records that could not be applied.
     pub(crate) fn gaps(&self) -> Vec<Gap> {
         self.lock().gaps.clone()
     }
 
-    /// Subscribes to changes of [`Journal::gap`].
     pub(crate) fn watch_gap(&self) -> watch::Receiver<Option<Gap>> {
         self.gap.subscribe()
     }
 
-    /// How many offsets fit into a change.
     fn max_queues_per_change(&self) -> usize {
         (self.log.max_body_len() / BYTES_PER_OFFSET).max(1)
     }
 
-    /// How many bytes of a filter's WebAssembly module fit into one change. Larger modules are split.
     fn max_module_part_len(&self) -> usize {
         (self.log.max_body_len() / 2).max(1)
     }
 
-    /// Applies one change of the record at `range` to `tables`. Also applies its effects on the journal's `state` and
-    /// on the store: queue offsets, low watermarks and deleted messages.
+    /// Applies one change of the record at `range` to `tables`, and its effects to `state` and to the store.
     fn apply(
         &self,
         tables: &Tables,
@@ -248,9 +227,8 @@ impl<L: JournalLog> Journal<L> {
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay (rebuilding the tables from a snapshot and the records after it) passes temporary tables instead of
-        // `self.tables`. Their intermediate low watermarks, below which a topic's messages are hidden, are not passed
-        // to the store; `apply_low_watermarks` passes the final ones.
+        // A replay passes temporary tables. Their intermediate low watermarks do not go to the store;
+        // `apply_low_watermarks` passes the final ones.
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {
@@ -278,7 +256,6 @@ impl<L: JournalLog> Journal<L> {
         })
     }
 
-    /// Passes the topics' low watermarks in freshly loaded tables to the store, which hides the messages below them.
     fn apply_low_watermarks(&self, tables: &Tables) -> Result<(), StoreError> {
         for topic in tables.low_watermarks.topics() {
             self.log
@@ -287,8 +264,8 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Called when this broker becomes master: applies the whole log, and accepts changes from now on. Renewals of
-    /// queue locks are not journaled, so all locks count as renewed at `locks_renewed_ms`.
+    /// Applies the whole log, and accepts changes from now on. Renewals of queue locks are not journaled, so all locks
+    /// count as renewed at `locks_renewed_ms`.
     pub(crate) fn become_master(&self, locks_renewed_ms: i64) -> Result<(), StoreError> {
         let state = &mut *self.lock();
         if state.is_master {
@@ -318,7 +295,6 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Called when this broker is no longer master: stops accepting changes.
     pub(crate) fn stop_being_master(&self) {
         let mut state = self.lock();
         state.is_master = false;

@@ -1,10 +1,7 @@
-//! Builds the broker's metadata tables (topics, groups, offsets) from the *journal*: the commit log records that hold
-//! changes of those tables. From time to time the journal has a *snapshot*, a full copy of the tables written as
-//! several part records and an end record. Each record's header points to the previous record and to the newest
-//! complete snapshot.
+//! Builds the tables from the journal. A snapshot is written as several part records and an end record. Each record's
+//! header points to the previous record and to the newest complete snapshot.
 //!
-//! A record that cannot be applied is a *gap*. It is never ignored: the tables are not trusted until a later snapshot
-//! is loaded.
+//! A gap is never ignored: the tables are not trusted until a later snapshot is loaded.
 //!
 //! There are two ways to read:
 //!
@@ -42,7 +39,7 @@ impl<L: JournalLog> Journal<L> {
             .filter(|start| *start >= self.log.start().max(0));
         let from = snapshot_start.or(newest.map(|(at, _)| at)).unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
-        // Recovery may have truncated a corrupt journal record at the end of the log. That is a gap too, unless the
+        // Recovery may have truncated a damaged journal record at the end of the log. That is a gap too, unless the
         // journal has records from that offset on again.
         let lost_tail = self
             .log
@@ -111,12 +108,10 @@ impl<L: JournalLog> Journal<L> {
             }
             state.advance_past(record_range, &header);
         }
-        // Remove the sentinel if no real record was read.
         state.last_record.take_if(|last| *last == sentinel);
         Ok((tables, State { gaps, ..state }))
     }
 
-    /// Replaces the live tables and state by the result of a replay.
     fn install(&self, state: &mut State, tables: &Tables, loaded: State) -> Result<(), StoreError> {
         self.apply_low_watermarks(tables)?;
         // Publish the gap first, so that no consumer is served from incomplete tables.
@@ -195,8 +190,8 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
-                // For each snapshot, the master forgets the ended transactions whose half (prepared) messages are
-                // deleted. Do the same.
+                // For each snapshot, the master forgets the ended transactions whose half messages are deleted. Do the
+                // same.
                 (RecordKind::SnapshotEnd, TableSource::Log) => self
                     .tables
                     .ended_transactions
@@ -222,7 +217,6 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// If there are gaps, marks the tables as `Incomplete`, so that no more changes are applied.
     fn stop_at_gaps(&self, state: &mut State, gaps: Vec<Gap>) {
         if !gaps.is_empty() && state.source != TableSource::Incomplete {
             state.gaps = gaps;

@@ -1,8 +1,5 @@
-//! Last-resort recovery of the broker's metadata tables (topics, groups, offsets and so on) from a corrupt journal.
-//!
-//! The *journal* is the sequence of metadata changes that the broker stores in its commit log. It includes *snapshots*,
-//! full copies of the tables that span several records. A *gap* is a corrupt or deleted journal record. If no other
-//! broker can fill a gap, salvaging keeps what is readable, and tells the operator what may be lost.
+//! Last-resort recovery of the tables from a damaged journal. If no other broker can fill a gap, salvaging keeps what
+//! is readable, and tells the operator what may be lost.
 //!
 //! The tables are normally the newest snapshot plus the changes after it. If that snapshot has a gap, the previous
 //! snapshot and the changes since then can give the same state, so they are tried first. Otherwise the content of the
@@ -17,9 +14,7 @@ use crate::state::Change;
 
 use super::{Journal, JournalLog, State, StoreLog, TableSource};
 
-/// Maximum number of items listed for one corrupt record.
 const MAX_LISTED_ITEMS: usize = 20;
-/// The description of a record whose content cannot be guessed.
 const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
 
 impl Journal<StoreLog> {
@@ -46,9 +41,7 @@ impl Journal<StoreLog> {
                 .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
         }
         self.apply_low_watermarks(&self.tables)?;
-        // Delivering a delayed or transactional message appends a copy of it to the commit log. Recover the delivery
-        // progress from those copies, so that nothing is delivered twice. Scan from the snapshot if it is complete, and
-        // otherwise the whole log.
+        // Recover the progress of waiting messages from their copies, so that nothing is delivered twice.
         let snapshot_start = state
             .snapshot
             .as_ref()
@@ -58,13 +51,12 @@ impl Journal<StoreLog> {
             .scan_progress(snapshot_start.unwrap_or(0)..self.log.end(), &mut |change| {
                 self.tables.apply(change)
             })?;
-        // Describe each gap, and find out whether it may have recorded POP deliveries (messages in flight).
         let mut lines = Vec::new();
         let mut may_lack_in_flight_state = false;
         for gap in &gaps {
             let unverified = self.decode_unchecked(gap);
             // The gap is a part of the newest snapshot, and the older snapshot was loaded instead, so nothing is lost.
-            // The record's kind alone does not prove this, because the kind itself may be corrupt; its position is
+            // The record's kind alone does not prove this, because the kind itself may be damaged; its position is
             // checked too.
             if !is_snapshot_incomplete
                 && is_in_snapshot(gap)
@@ -121,12 +113,11 @@ impl Journal<StoreLog> {
         Ok(is_intact)
     }
 
-    /// Describes the gap, and what is unknown because of it.
     pub(crate) fn describe(&self, gap: &Gap) -> String {
         describe_gap(gap, self.decode_unchecked(gap).as_ref())
     }
 
-    /// Decodes a corrupt record without verifying it. The result is good enough for an operator message, but must not
+    /// Decodes a damaged record without verifying it. The result is good enough for an operator message, but must not
     /// be applied.
     fn decode_unchecked(&self, gap: &Gap) -> Option<Record> {
         let body = self
@@ -154,7 +145,7 @@ fn describe_gap(gap: &Gap, unverified: Option<&Record>) -> String {
     )
 }
 
-/// What a change is about. Names are quoted and escaped, since they come from corrupt bytes.
+/// Names are quoted and escaped, since they come from damaged bytes.
 fn describe_change(change: &Change) -> String {
     match change {
         Change::Topic(_, topic) => format!("the settings of topic {:?}", topic.topic_name),

@@ -1,7 +1,5 @@
-//! Writes a snapshot of the broker's metadata tables (topics, groups, offsets). The tables are persisted as the
-//! journal: records of `Change`s, stored in the commit log among the messages. A snapshot is a series of such changes
-//! that rebuilds all tables, so that older journal records are no longer needed. It also holds the "queue ends", the
-//! next offset of each consume queue.
+//! Writes a snapshot: a series of `Change`s that rebuilds all tables, so that older journal records are no longer
+//! needed. It also holds the *queue ends*, the next offset of each consume queue.
 //!
 //! A snapshot is written in batches ("parts"). The journal's lock is released between them, so the changes of
 //! concurrent requests are interleaved with the parts.
@@ -32,7 +30,6 @@ const CHANGES_PER_BATCH: usize = 4;
 const ITEM_COST: usize = 16;
 /// With more room on the disk than this, a snapshot is not measured before it is written.
 const PLENTY_OF_ROOM: i64 = 1 << 30;
-/// Pause after a snapshot has failed.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<L: JournalLog> Journal<L> {
@@ -83,7 +80,7 @@ impl<L: JournalLog> Journal<L> {
         Err(Refusal::error(remark).with_kind(RefusalKind::DiskFull))
     }
 
-    /// The snapshot items for all tables and deleted topics. An item is a list of changes that must stay in one batch.
+    /// An item is a list of changes that must stay in one batch.
     fn table_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = Change::TopicsVersion(self.tables.topics.version());
         let deleted = self.log.deleted_topics().into_iter();
@@ -140,7 +137,6 @@ impl<L: JournalLog> Writer<'_, L> {
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
     }
 
-    /// Whether the newest snapshot begins below a log offset.
     pub(crate) fn has_snapshot_below(&self, offset: i64) -> bool {
         let snapshot = self.state.snapshot.as_ref();
         snapshot.is_some_and(|snapshot| snapshot.start < offset)
@@ -166,9 +162,7 @@ impl<L: JournalLog> Writer<'_, L> {
             return Ok(());
         }
         self.write_buffered()?;
-        // A delayed or transactional message is delivered by copying it to its topic. A `CopiesFollow` marker tells a
-        // future master to scan the log from there for copies that the journal has not recorded. A broker that starts
-        // from this snapshot would miss an earlier marker, so close it now with `CopiesRecorded`.
+        // A broker that starts from this snapshot would miss an earlier `CopiesFollow` marker, so close it now.
         if self.state.copies_from.is_some() {
             self.write([Change::CopiesRecorded])?;
         }
@@ -182,7 +176,6 @@ impl<L: JournalLog> Writer<'_, L> {
             }
             writer.write_buffered()
         });
-        // Reset `snapshot_started_at`, unless a newer snapshot has set it meanwhile.
         self.state
             .snapshot_started_at
             .take_if(|at| *at == started_at);

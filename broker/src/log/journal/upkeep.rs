@@ -1,10 +1,4 @@
-//! The journal operations that the broker's periodic maintenance task uses: non-blocking views of the journal's state,
-//! and the catch-up step of a slave.
-//!
-//! The broker keeps its metadata (topics, groups, offsets) in in-memory *tables*. The *journal* persists each change of
-//! them as a record in the commit log, and a *snapshot* is a full copy of the tables in that log. The tables are
-//! normally built from these records (`TableSource::Log`). They may instead come from files or from a master without a
-//! journal (`External`), or from a log with gaps (`Incomplete`).
+//! Non-blocking views of the journal's state for the periodic maintenance, and the catch-up step of a slave.
 
 use std::ops::Range;
 
@@ -22,23 +16,17 @@ pub(crate) struct RetentionNeeds {
     pub(crate) next_snapshot_len: Option<i64>,
 }
 
-/// What the journal is doing.
 pub(crate) enum Activity<'j, L> {
     /// Another thread holds the journal's lock.
     Busy,
-    /// This broker is master and writes the journal. The `Writer` holds the journal's lock.
     Leading(Writer<'j, L>),
-    /// This broker is a slave and applies its master's records.
     Following {
-        /// The commit log offset up to which records have been read.
         read_to: i64,
-        /// Whether the tables were built from the journal's records, without gaps.
         is_from_log: bool,
     },
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// Tells commit log retention, through `inspect`, which snapshot it must keep and how much disk space to reserve.
     /// `inspect` runs under the journal's lock. If the lock is taken, it is not called, and the caller tries again at
     /// its next tick.
     pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
@@ -55,7 +43,6 @@ impl<L: JournalLog> Journal<L> {
         });
     }
 
-    /// Returns what the journal is doing, without blocking.
     pub(crate) fn activity(&self) -> Activity<'_, L> {
         match self.state.try_lock() {
             None => Activity::Busy,
@@ -71,8 +58,7 @@ impl<L: JournalLog> Journal<L> {
     }
 
     /// On a slave: applies new journal records to the tables. If the tables were built from the journal, also records
-    /// that the journal covers the *exports* (JSON copies of the tables in `config/`), so that the next startup does
-    /// not import those files.
+    /// that the journal covers the exports, so that the next startup does not import those files.
     pub(crate) fn catch_up_and_mark_exports(&self) -> Result<(), Refusal> {
         self.catch_up()?;
         // Hold the lock, so that the tables are not replaced from an external source in between.
@@ -85,12 +71,10 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether the tables were built from the journal's records, without gaps.
     pub(crate) fn is_from_log(&self) -> bool {
         self.state.source == TableSource::Log
     }
 
-    /// Whether offset commits or delivery progress are waiting to be written.
     pub(crate) fn has_buffered(&self) -> bool {
         !self.state.buffered_progress.is_empty() || self.journal.tables.offsets.has_unwritten()
     }

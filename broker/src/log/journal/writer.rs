@@ -1,18 +1,7 @@
-//! Appends changes of the broker's metadata tables to the *journal*: metadata records that lie between the messages in
-//! the commit log. A *snapshot* is a series of such records with the whole content of the tables.
+//! Appends changes to the journal.
 //!
-//! Most changes are written first and then applied (`write`). Offset commits and the delivery *progress* of delayed
-//! messages, timers and transactions are applied at once, buffered, and written later in a batch.
-//!
-//! Such a message is delivered by appending a *copy* of it to the log. If a crash lost the buffered progress, it would
-//! be delivered again. These steps prevent that:
-//!
-//! 1. `before_copies` writes the marker `CopiesFollow`.
-//! 2. The caller appends the copies, and calls `record_progress`.
-//! 3. Later, `write_buffered` writes the progress, and `CopiesRecorded`, which cancels the marker.
-//!
-//! A new master that finds an uncancelled marker scans the log after it for copies, and recovers the progress from
-//! them.
+//! Most changes are written first and then applied (`write`). Offset commits and the progress of waiting messages are
+//! applied at once, buffered, and written later in a batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +13,7 @@ use crate::state::{Change, EndedTransactions, FinishedTimers, Tables, offset_cha
 
 use super::{Journal, JournalLog, State, TableSource};
 
-/// Progress of delayed messages, timers and transactions that is in the tables, but in no record yet.
+/// Progress that is in the tables, but in no record yet.
 #[derive(Debug, Default)]
 pub(super) struct BufferedProgress {
     /// The next queue offset to deliver, by delay level.
@@ -65,7 +54,6 @@ impl BufferedProgress {
     }
 }
 
-/// Exclusive write access to a master's journal. Holds the journal's lock.
 pub(crate) struct Writer<'j, L> {
     pub(super) journal: &'j Journal<L>,
     pub(super) state: MutexGuard<'j, State, { rank::JOURNAL }>,
@@ -77,7 +65,6 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.read_to()
     }
 
-    /// End of the last record that changed a queue lock.
     pub(crate) fn locks_end(&self) -> i64 {
         self.state.locks_end
     }
@@ -119,7 +106,7 @@ impl<L: JournalLog> Writer<'_, L> {
     }
 
     /// Call this before appending copies that deliver or move messages. Ensures that a recent, uncancelled
-    /// `CopiesFollow` marker precedes them. `state.copies_from` is the log offset of the current marker.
+    /// `CopiesFollow` marker precedes them.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
         // A recent marker covers these copies too. An old one, as a failed append leaves behind, does not: a new master
@@ -139,7 +126,6 @@ impl<L: JournalLog> Writer<'_, L> {
         self.write([Change::CopiesFollow])
     }
 
-    /// Applies progress of delayed messages or transactions, and buffers it for a later record.
     pub(crate) fn record_progress(&mut self, progress: impl IntoIterator<Item = Change>) {
         for change in progress {
             self.state
@@ -148,7 +134,6 @@ impl<L: JournalLog> Writer<'_, L> {
         }
     }
 
-    /// Writes the buffered offset commits and progress.
     pub(crate) fn write_buffered(&mut self) -> Result<(), Refusal> {
         let offsets = &self.journal.tables.offsets;
         let max_queues = self.max_queues_per_change();
@@ -177,12 +162,10 @@ impl<L: JournalLog> Writer<'_, L> {
         Ok(())
     }
 
-    /// How many offsets fit into a change.
     pub(crate) fn max_queues_per_change(&self) -> usize {
         self.journal.max_queues_per_change()
     }
 
-    /// How many bytes of a filter module fit into a change.
     pub(crate) fn max_module_part_len(&self) -> usize {
         self.journal.max_module_part_len()
     }
@@ -206,7 +189,6 @@ impl<L: JournalLog> Writer<'_, L> {
             // A topic deletion takes effect at the end of its record, so it gets a record of its own.
             let deletes_topic = matches!(change, Change::TopicDeleted(..));
             if previous_len > 0 && (deletes_topic || bytes.len() > max_len) {
-                // Write the earlier changes. The current change begins the next record.
                 let start = self.append_and_apply(kind, &bytes[..previous_len], &mut to_apply)?;
                 first_record_offset.get_or_insert(start);
                 bytes.drain(..previous_len);
@@ -221,7 +203,7 @@ impl<L: JournalLog> Writer<'_, L> {
         Ok(first_record_offset)
     }
 
-    /// Appends `bytes` as one record, then applies and drains `changes`. Returns the record's offset.
+    /// Applies and drains `changes` after the append. Returns the record's offset.
     fn append_and_apply(
         &mut self,
         kind: RecordKind,

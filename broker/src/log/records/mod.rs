@@ -110,13 +110,12 @@ pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Byte
     })
 }
 
-/// Parses the bytes that [`read_bytes`] has found at offset `at`. `None` if the record is corrupt.
+/// Parses the bytes that [`read_bytes`] has found at offset `at`. `None` if the record is damaged.
 pub(crate) fn parse_intact_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
     let is_intact = minimq_store::internal::intact_len(&bytes, at, store.log().file_size()) > 0;
     MessageView::parse(bytes).ok().filter(|_| is_intact)
 }
 
-/// Where a record was appended.
 pub(crate) fn append_result_of(record: &MessageView) -> AppendResult {
     AppendResult {
         physical_offset: PhysicalOffset(record.physical_offset()),
@@ -136,7 +135,7 @@ pub(crate) fn scan(
     LogScanner::over(log.clone(), range.start.max(log.min_offset().get())).each(range.end, visit)
 }
 
-/// Like [`scan`], but skips only the known corrupt ranges. `scan` would skip the rest of a file after a corrupt record
+/// Like [`scan`], but skips only the known damaged ranges. `scan` would skip the rest of a file after a damaged record
 /// header.
 pub(crate) fn scan_skipping_corruption(
     store: &Store,
@@ -166,7 +165,6 @@ pub(crate) fn append(
     outcomes
 }
 
-/// As [`append`], for one message.
 pub(crate) fn append_one(
     store: &Store,
     author: Author<'_>,
@@ -184,7 +182,6 @@ pub(crate) fn append_and_dispatch(
     message: AppendMessage<'_>,
 ) -> AppendOutcome {
     let mut outcomes = Vec::with_capacity(1);
-    // If the log has no room yet, fall back to the blocking append.
     if let Appended::Waiting(_) =
         append_without_notify(store, author, std::slice::from_ref(&message), &mut outcomes)
     {
@@ -194,7 +191,6 @@ pub(crate) fn append_and_dispatch(
     outcomes.pop().unwrap_or(Err(AppendError::Closed))
 }
 
-/// The properties with some of them replaced or added.
 pub(crate) fn with_properties(old: Properties<'_>, overrides: &[(&str, &str)]) -> PropertiesBuf {
     let mut properties = PropertiesBuf::new();
     for (name, value) in old.iter() {
@@ -208,7 +204,6 @@ pub(crate) fn with_properties(old: Properties<'_>, overrides: &[(&str, &str)]) -
     properties
 }
 
-/// The queue in which a message with a delay level waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DelayTarget {
     /// The requested level, capped at the highest configured level.
@@ -217,7 +212,7 @@ pub(crate) struct DelayTarget {
     pub(crate) queue_id: i32,
 }
 
-/// The queue in which a message with this delay level waits. `None` if it is not delayed.
+/// `None` if it is not delayed.
 pub(crate) fn delay_target(levels: &DelayLevels, level: i32) -> Option<DelayTarget> {
     let level = level.min(levels.max_level());
     (level > 0).then_some(DelayTarget {
@@ -245,8 +240,8 @@ pub(crate) fn is_below_low_watermark(store: &Store, message: &MessageView) -> bo
     message.physical_offset() < minimq_store::internal::low_watermark(store, message.topic())
 }
 
-/// The log offset of the message at a queue offset. For a message that is only in the archive (long-term storage), this
-/// is its former log offset. May block on the disk or the archive.
+/// The log offset of the message at a queue offset. For a message that is only in the archive, this is its former log
+/// offset. May block on the disk or the archive.
 pub(crate) fn log_offset(
     store: &Store,
     topic: &str,
@@ -289,7 +284,6 @@ pub(crate) fn local_log_offset(
         .reader()
         .checked_entry(&queue, offset)
         .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
-    // A filler is a placeholder entry that points to no message.
     Ok((!entry.is_filler()).then_some(entry.physical_offset))
 }
 

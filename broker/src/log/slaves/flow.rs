@@ -9,9 +9,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Measures a transfer rate, second by second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Start of the current one-second window.
     window_start: Instant,
-    /// Bytes in the current window.
     bytes: u64,
     /// Bytes per second in the previous window.
     previous_rate: u64,
@@ -29,7 +27,6 @@ impl Default for Flow {
 }
 
 impl Flow {
-    /// Counts transferred bytes. Starts a new window first if the current one is at least a second old.
     pub(crate) fn add(&mut self, bytes: u64, now: Instant) {
         if now.duration_since(self.window_start) >= SECOND {
             let rate = self.rate(now);

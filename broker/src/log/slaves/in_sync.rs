@@ -1,10 +1,9 @@
 //! Decides which slaves are in sync and how much of the log is confirmed. Uses no connection, disk or clock.
 //!
 //! A slave *counts* once it has nearly caught up, until it has lagged for `haMaxTimeSlaveNotCatchup`. The log is
-//! *confirmed* up to the offset that all counting slaves have reached; this offset never decreases. Consumers read only
-//! confirmed messages, and a send completes when its message is confirmed. A counting slave that has all confirmed
-//! messages is *in sync*. If no slave counts, the master is *alone*, and its whole log is confirmed. After a start
-//! ([`InSync::resume`]) the master first gives its slaves `haMaxTimeSlaveNotCatchup` to reconnect.
+//! confirmed up to the offset that all counting slaves have reached; this offset never decreases. A counting slave that
+//! has all confirmed messages is *in sync*. If no slave counts, the master is *alone*, and its whole log is confirmed.
+//! After a start ([`InSync::resume`]) the master first gives its slaves `haMaxTimeSlaveNotCatchup` to reconnect.
 //!
 //! With fewer than `minInSyncReplicas`, master included, nothing more is confirmed.
 //!
@@ -42,7 +41,6 @@ pub(crate) struct SyncInputs {
     pub(crate) time: Duration,
     /// `haMaxTimeSlaveNotCatchup`.
     pub(crate) max_lag: Duration,
-    /// `minInSyncReplicas`.
     pub(crate) min_in_sync: usize,
 }
 
@@ -52,7 +50,6 @@ impl SyncInputs {
     }
 }
 
-/// The slaves of a master that may be in sync.
 #[derive(Debug, Default)]
 pub(crate) struct InSync {
     slaves: Vec<SlaveProgress>,
@@ -61,9 +58,7 @@ pub(crate) struct InSync {
     awaiting_slaves_since: Option<Duration>,
     /// `None` unless the name servers elect the master.
     committed: Option<CommittedSet>,
-    /// When this master began.
     master_since: Duration,
-    /// Whether slaves have had enough time to connect to this master.
     is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
     slow_broker_ids: Vec<i64>,
@@ -84,7 +79,6 @@ struct CommittedSet {
 }
 
 impl CommittedSet {
-    /// Whether the slave is in the committed set, or in the proposal, which may be committed at any moment.
     fn has(&self, id: i64) -> bool {
         self.slaves.contains(&id)
             || self
@@ -97,9 +91,7 @@ impl CommittedSet {
 #[derive(Debug)]
 struct SlaveProgress {
     member: Member,
-    /// The offset that the slave acknowledged last.
     end: i64,
-    /// The time of that acknowledgement.
     last_ack_time: Duration,
     /// When the slave was last caught up.
     last_caught_up: Option<Duration>,
@@ -107,12 +99,10 @@ struct SlaveProgress {
     /// current end, so its lag is measured against this sample: once it reaches that offset, it was caught up as of
     /// that time, and a new sample is taken.
     catch_up_target: (i64, Duration),
-    /// Whether the slave was caught up recently.
     keeps_up: bool,
     /// Whether the slave belongs in the in-sync set: it keeps up and is fast or needed, or it stalls together with the
     /// others.
     is_eligible: bool,
-    /// The slave has announced its shutdown.
     is_leaving: bool,
 }
 
@@ -123,7 +113,6 @@ impl SlaveProgress {
 }
 
 impl InSync {
-    /// Records that a slave has acknowledged the log up to `end`.
     pub(crate) fn record_ack(&mut self, member: Member, end: i64, inputs: &SyncInputs) {
         let index = self.slaves.iter().position(|slave| slave.member == member);
         let index = index.unwrap_or_else(|| {
@@ -161,7 +150,6 @@ impl InSync {
             .for_each(|slave| slave.is_leaving = true);
     }
 
-    /// Clears the leaving state of a slave that has connected again.
     pub(crate) fn mark_reconnected(&mut self, member: Member) {
         for slave in self
             .slaves
@@ -173,12 +161,10 @@ impl InSync {
         }
     }
 
-    /// Whether confirmations wait for a slave.
     pub(crate) fn counts(&self, member: Member) -> bool {
         self.counting_slaves().any(|slave| slave.member == member)
     }
 
-    /// Called when this broker becomes master.
     pub(crate) fn start_as_master(&mut self, inputs: &SyncInputs) {
         self.master_since = inputs.time;
         self.is_connect_grace_over = false;
@@ -208,7 +194,6 @@ impl InSync {
         }
     }
 
-    /// Sets the brokers whose disks the name servers find slow, by `brokerId`.
     pub(crate) fn set_slow(&mut self, slow: Vec<i64>) {
         self.slow_broker_ids = slow;
     }
@@ -260,7 +245,6 @@ impl InSync {
         Some((committed.version, desired.clone()))
     }
 
-    /// Whether this master has a proposal that the name servers have not committed yet.
     pub(crate) fn proposes_change(&self) -> bool {
         let committed = self.committed.as_ref();
         committed.is_some_and(|committed| committed.proposed.is_some())
@@ -284,7 +268,6 @@ impl InSync {
         self.electable_slaves().any(|id| !is_known(id))
     }
 
-    /// Updates the set and the confirmed offset for the current time.
     pub(crate) fn update(&mut self, inputs: &SyncInputs) {
         // While the master is alone, consumers may read its whole log. Confirm all of it before a slave starts to
         // count, so that the confirmed offset is never below what they have read.
@@ -297,8 +280,6 @@ impl InSync {
         self.awaiting_slaves_since = self
             .awaiting_slaves_since
             .filter(|since| is_awaited(*since));
-        // Advance to the lowest offset of the counting slaves, unless replicas are too few or a slave is still
-        // expected.
         let has_enough = self.counting_slaves().count() + 1 >= inputs.min_in_sync;
         if has_enough && self.awaiting_slaves_since.is_none() && !self.has_missing_slave() {
             let min_acked = self.counting_slaves().map(|slave| slave.end).min();
@@ -307,7 +288,6 @@ impl InSync {
         debug_assert!(self.confirmed <= inputs.end, "only the log is confirmed");
     }
 
-    /// Decides which slaves keep up, and which belong in the in-sync set.
     fn choose_slaves(&mut self, inputs: &SyncInputs) {
         let lags_at_most = |slave: &SlaveProgress, limit| {
             slave
@@ -362,7 +342,6 @@ impl InSync {
         }
     }
 
-    /// Raises the confirmed offset to `end`.
     pub(crate) fn confirm(&mut self, end: i64) {
         self.confirmed = self.confirmed.max(end);
     }
@@ -395,7 +374,6 @@ impl InSync {
             .then_some(self.confirmed)
     }
 
-    /// Whether no slave counts.
     pub(crate) fn is_alone(&self) -> bool {
         self.counting_slaves().next().is_none() && !self.has_missing_slave()
     }
@@ -411,8 +389,7 @@ impl InSync {
     }
 }
 
-/// With each acknowledgement, a slave promises not to become master for the time `lease`. Returns the part of that time
-/// on which an elected master may rely: nine tenths, since clocks differ in speed.
+/// The part of a lease on which an elected master may rely: nine tenths, since clocks differ in speed.
 pub(crate) fn usable_lease(lease: Duration) -> Duration {
     lease * 9 / 10
 }

@@ -1,16 +1,12 @@
 //! A master's view of its connected slaves: their progress, and the sends that wait for replication.
 //!
 //! Slaves are mini-MQ brokers, identified by a `Member`, or RocketMQ 4.9.8 brokers. A send waits for all mini-MQ slaves
-//! in the *in-sync set*, which is like Kafka's ISR. If there are none, one RocketMQ slave is enough. Consumers may read
-//! up to the *confirmed* offset, which the in-sync slaves have reached.
+//! in the in-sync set. If there are none, one RocketMQ slave is enough.
 //!
-//! A send registers a callback with `wait`. Each slave's connection calls `add`, then `record_sent` and `record_ack` as
-//! the log is copied, and finally `remove`. `record_ack` completes the sends that are replicated now (`notify(true)`),
-//! and `expire` fails those that reach their deadline (`notify(false)`). The callbacks run after the state is unlocked.
+//! Callbacks of sends run after the state is unlocked.
 //!
 //! If the name servers elect the master, it cannot change the in-sync set by itself: it sends them its `proposal`, and
-//! `apply_committed` applies their decision. Each acknowledgement then also renews a *lease*: a time in which that
-//! slave will not become master.
+//! `apply_committed` applies their decision.
 
 mod flow;
 pub(crate) mod in_sync;
@@ -39,13 +35,11 @@ pub(crate) use flow::Flow;
 pub(super) use set::must_restore;
 pub(crate) use waiting::Waiter;
 
-/// Maximum number of connected slaves.
 const MAX_SLAVES: usize = 64;
 /// Maximum number of IP addresses with an `AddressHistory`. The history shows that a reconnecting RocketMQ slave got
 /// its log beyond `end_at_start` from this run of the master, and does not hold messages that the master lost in a
 /// crash. Without a history, such a slave is refused.
 const MAX_KNOWN_ADDRESSES: usize = 1024;
-/// Minimum interval between log messages about the same refused address.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a broker that stops waits for slaves to have its last messages.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,7 +67,6 @@ struct State {
     addresses: HashMap<IpAddr, AddressHistory>,
     /// The highest offset that any RocketMQ 4.9.8 slave has acknowledged.
     rocketmq_acknowledged: i64,
-    /// Tracks which mini-MQ slaves are in sync, and limits the store's reads and writes accordingly.
     gate: ReplicationGate,
     waiting: WaitingSends,
     /// When `expire` next looks for late sends. It stays set after those sends have finished, so that a stream of sends
@@ -108,7 +101,6 @@ pub struct Slave {
     pub in_sync: bool,
 }
 
-/// Why another slave cannot connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AddSlaveError {
     #[error("{MAX_SLAVES} slaves are connected already")]
@@ -121,12 +113,10 @@ pub(crate) enum AddSlaveError {
 struct AddressHistory {
     /// The offset up to which the log was sent to this address since this broker started.
     sent: i64,
-    /// When a refusal of this address was last logged.
     refusal_logged_at: Option<Instant>,
 }
 
 impl Slaves {
-    /// Starts without slaves.
     pub(crate) fn new(
         store: &Arc<Store>,
         config: &BrokerConfig,
@@ -142,19 +132,17 @@ impl Slaves {
         slaves
     }
 
-    /// Fires when this master steps down.
     pub(crate) fn step_down_token(&self) -> CancellationToken {
         self.step_down_token.lock().clone()
     }
 
-    /// Called when this broker becomes master, with its log ending at `end`.
+    /// `end` is where the log ends.
     pub(crate) fn become_master(&self, role: BrokerRole, end: i64) {
         self.set_end_at_start(end);
         self.state.lock().gate.become_master(role);
     }
 
-    /// Called when this broker is no longer master: fails the waiting sends, releases the slaves from their leases, and
-    /// forgets them.
+    /// Fails the waiting sends, releases the slaves from their leases, and forgets them.
     pub(crate) async fn step_down(&self) {
         // Switch to the slave role before the leases end, so that no late acknowledgement confirms anything.
         self.state.lock().gate.become_slave();
@@ -181,7 +169,6 @@ impl Slaves {
         self.state.lock().gate.set_confirmed_by_master(confirmed);
     }
 
-    /// Records that the slave at `peer` is about to stop.
     pub(crate) fn mark_leaving(&self, peer: SocketAddr) {
         self.update_in_sync_set(|state| {
             if let Some(member) = state.connected.get(&peer).and_then(|slave| slave.member) {
@@ -190,7 +177,6 @@ impl Slaves {
         });
     }
 
-    /// Whether sends wait for the slave at `peer`.
     pub(crate) fn is_waited_for(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let member = state.connected.get(&peer).and_then(|slave| slave.member);
@@ -219,12 +205,10 @@ impl Slaves {
         self.end_at_start.store(end, Ordering::Relaxed);
     }
 
-    /// Where the log ended when this broker started, or became master.
     pub(crate) fn end_at_start(&self) -> i64 {
         self.end_at_start.load(Ordering::Relaxed)
     }
 
-    /// The slaves that are in sync.
     pub(crate) fn in_sync_members(&self) -> Vec<Member> {
         self.state.lock().gate.in_sync().members().collect()
     }
@@ -270,7 +254,7 @@ impl Slaves {
         Ok(())
     }
 
-    /// Removes a slave. Returns whether it was connected.
+    /// Returns whether the slave was connected.
     pub(crate) fn remove(&self, peer: SocketAddr) -> bool {
         self.state.lock().connected.remove(&peer).is_some()
     }
@@ -297,7 +281,6 @@ impl Slaves {
         }
     }
 
-    /// Waits briefly until slaves have the log up to `end`, and ends all connections.
     pub(crate) async fn finish(&self, end: i64) {
         self.wait_for_catch_up(end).await;
         self.close_all();
@@ -329,7 +312,6 @@ impl Slaves {
         *self.listen_error.lock() = Some(error);
     }
 
-    /// Records that the log up to `end` is about to be sent to a slave.
     pub(crate) fn record_sent(&self, peer: SocketAddr, end: i64) {
         let mut state = self.state.lock();
         if let Some(slave) = state.connected.get_mut(&peer) {
@@ -395,12 +377,10 @@ impl Slaves {
         self.state.lock().gate.in_sync().set_slow(slow);
     }
 
-    /// How long a lease lasts in this set.
     pub(crate) fn lease(&self) -> Duration {
         self.state.lock().gate.lease
     }
 
-    /// Whether this is a master that needs a slave, and has a lease from none.
     pub(crate) fn is_isolated(&self) -> bool {
         self.state.lock().gate.is_isolated()
     }
@@ -410,7 +390,6 @@ impl Slaves {
         self.state.lock().gate.propose()
     }
 
-    /// Whether this master has a proposal that the name servers have not committed yet.
     pub(crate) fn proposes_change(&self) -> bool {
         self.state.lock().gate.in_sync().proposes_change()
     }
@@ -429,7 +408,6 @@ impl Slaves {
             .map_or(0, |known| known.sent)
     }
 
-    /// Whether to log the refusal of this address. Limits such lines to one per `REFUSAL_LOG_INTERVAL`.
     pub(crate) fn should_log_refusal(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let Some(address) = state.address_history(peer) else {
@@ -502,7 +480,6 @@ impl Slaves {
 }
 
 impl State {
-    /// Whether a slave of RocketMQ 4.9.8 is connected.
     fn has_rocketmq_slave(&self) -> bool {
         self.connected.values().any(|slave| slave.member.is_none())
     }
@@ -515,7 +492,6 @@ impl State {
         Some(self.addresses.entry(peer.ip()).or_default())
     }
 
-    /// The offset up to which sends count as replicated.
     fn replicated_offset(&self) -> i64 {
         if self.gate.decides_send_completion() {
             self.gate.replicated_offset()
@@ -524,14 +500,12 @@ impl State {
         }
     }
 
-    /// Removes the waiting sends whose deadline has passed.
     fn take_expired(&mut self) -> FinishedSends {
         let late = self.waiting.take_expired(Instant::now());
         self.next_expiry = self.waiting.first_deadline();
         late
     }
 
-    /// Removes the waiting sends whose messages are replicated now.
     fn take_replicated(&mut self) -> FinishedSends {
         let end = self.replicated_offset();
         self.waiting.take_replicated(end)

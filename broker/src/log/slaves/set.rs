@@ -1,11 +1,10 @@
-//! Applies the *in-sync set*, the slaves that keep up with their master, to the store. `InSync` tracks who is in that
-//! set. After each acknowledgement or other change, `ReplicationGate::update` derives two restrictions from it:
+//! Applies the in-sync set to the store. After each acknowledgement or other change, `ReplicationGate::update` derives
+//! two restrictions from it:
 //!
-//! - Reads. A message is *confirmed* once all in-sync slaves have it. Later messages are hidden from consumers by the
-//!   log's *dispatch cap*, which is controlled only here. A slave takes its cap from its master.
+//! - Reads. Unconfirmed messages are hidden from consumers by the log's *dispatch cap*, which is controlled only here.
+//!   A slave takes its cap from its master.
 //! - Writes. Sends are refused while too few brokers are in sync, or while a slave that the name servers could elect
-//!   has granted no running *lease*. A lease is the time after a slave's acknowledgement in which that slave will not
-//!   become master. Without one, there might be two masters.
+//!   has granted no running lease. Without one, there might be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -34,24 +33,20 @@ pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
             .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// Controls reads and writes of the store according to the in-sync set. `store` is `None` only in tests.
+/// `store` is `None` only in tests.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationGate {
     store: Option<Arc<Store>>,
     in_sync: InSync,
     /// `None`: this broker is a slave.
     role: Option<BrokerRole>,
-    /// Whether name servers elect the master.
     uses_elections: bool,
-    /// What happens to a send while this master has no slave.
     when_alone: WhenAlone,
     must_restore: bool,
     /// `storePathRootDir`.
     root: PathBuf,
     max_lag: Duration,
-    /// `minInSyncReplicas`.
     min_in_sync_replicas: usize,
-    /// How long each acknowledgement keeps its slave from becoming master.
     pub(super) lease: Duration,
     /// When the lease from each slave expires, on the [`boot_time`] clock, by `brokerId`.
     leases: HashMap<i64, Duration>,
@@ -65,7 +60,6 @@ pub(crate) struct ReplicationGate {
 }
 
 impl ReplicationGate {
-    /// Creates the gate at broker startup.
     pub(crate) fn new(
         store: Arc<Store>,
         config: &BrokerConfig,
@@ -91,7 +85,6 @@ impl ReplicationGate {
         gate
     }
 
-    /// Applies the configuration.
     pub(crate) fn configure(&mut self, config: &BrokerConfig) {
         self.must_restore = self
             .store
@@ -110,7 +103,6 @@ impl ReplicationGate {
         self.in_sync.set_sync_time(sync_time.unwrap_or_default());
     }
 
-    /// How many brokers must be in sync.
     fn min_in_sync(&self) -> usize {
         if self.role.is_some() {
             self.min_in_sync_replicas
@@ -127,7 +119,6 @@ impl ReplicationGate {
             .is_some_and(|role| role == BrokerRole::SyncMaster || self.uses_elections)
     }
 
-    /// Called when this broker becomes master.
     pub(crate) fn become_master(&mut self, role: BrokerRole) {
         self.role = Some(role);
         let Some(store) = self.store.clone() else {
@@ -148,7 +139,7 @@ impl ReplicationGate {
         }
     }
 
-    /// Called when this broker becomes a slave. Hidden messages stay hidden until its master confirms them.
+    /// Hidden messages stay hidden until the new master confirms them.
     pub(crate) fn become_slave(&mut self) {
         self.role = None;
         self.confirmed_limit = None;
@@ -157,7 +148,6 @@ impl ReplicationGate {
         self.update(None);
     }
 
-    /// On a slave: sets the offset up to which consumers may read; `None`: all of the log.
     pub(crate) fn set_confirmed_by_master(&self, confirmed: Option<PhysicalOffset>) {
         debug_assert!(self.role.is_none());
         if let Some(store) = &self.store {
@@ -200,7 +190,6 @@ impl ReplicationGate {
             }
             _ => self.in_sync.update(&inputs),
         }
-        // Apply the confirmed offset as the limit for consumers.
         let mut limit = self
             .in_sync
             .confirmed_limit(self.min_in_sync())
@@ -218,10 +207,8 @@ impl ReplicationGate {
             self.confirmed_limit = limit;
         }
         if self.role.is_some() {
-            // Pass the confirmed offset to the store's checkpoint.
             minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(inputs.end));
         }
-        // Close or reopen the store for sends when a reason to refuse them appears or disappears.
         let reason = self.refusal_reason();
         if self.refusing_sends_since.is_some() != reason.is_some() {
             self.refusing_sends_since = reason.is_some().then(Instant::now);
@@ -234,7 +221,6 @@ impl ReplicationGate {
         }
     }
 
-    /// Why no messages are accepted.
     fn refusal_reason(&self) -> Option<String> {
         let now = boot_time();
         let lacks_lease = |id: &i64| self.leases.get(id).is_none_or(|until| *until <= now);
@@ -260,7 +246,6 @@ impl ReplicationGate {
 
     /// Renews the lease from a slave that has acknowledged the frame sent at `time` (ms since this machine booted).
     pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
-        // `usable_lease` subtracts a margin for clocks that differ in speed.
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
         self.leases
             .insert(member.broker_id, sent + usable_lease(self.lease));
@@ -310,7 +295,6 @@ impl ReplicationGate {
         self.in_sync.replicated_offset(self.min_in_sync())
     }
 
-    /// The offset up to which consumers may read; `None`: no limit.
     pub(crate) fn confirmed_limit(&self) -> Option<i64> {
         match (self.role, &self.store) {
             // A master that has stepped down may still be sending its log, and this offset, to a slave. `None` would

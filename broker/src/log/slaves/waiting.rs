@@ -8,7 +8,6 @@ use tokio::time::Instant;
 pub(crate) type Waiter = Box<dyn FnOnce(bool) + Send>;
 
 struct WaitingSend {
-    /// The commit log offset at which the send's messages end.
     end_offset: i64,
     deadline: Instant,
     waiter: Waiter,
@@ -50,7 +49,6 @@ impl WaitingSends {
         self.0.front().map(|waiting| waiting.deadline)
     }
 
-    /// Removes the sends whose messages end at or before `replicated_offset` in the commit log.
     pub(crate) fn take_replicated(&mut self, replicated_offset: i64) -> FinishedSends {
         if self
             .0
@@ -62,12 +60,10 @@ impl WaitingSends {
         self.take(|waiting| waiting.end_offset <= replicated_offset)
     }
 
-    /// Removes the sends whose deadline has passed.
     pub(crate) fn take_expired(&mut self, now: Instant) -> FinishedSends {
         self.take(|waiting| waiting.deadline <= now)
     }
 
-    /// Removes all sends.
     pub(crate) fn take_all(&mut self) -> FinishedSends {
         self.take(|_| true)
     }
