@@ -1,16 +1,9 @@
-//! Applies entries of the *catalog*, the cluster-wide key-value settings on the name servers, at a master.
+//! Applies entries of the catalog at a master.
 //!
-//! Applying an entry changes the broker's metadata *tables* (topics, groups and so on), and stores the entry in the
-//! broker's *local copy* of the catalog. Both changes are written in batches to the *journal*, the metadata log that
-//! slaves replicate. The catalog's version is written last. An entry that cannot be applied stays *pending* and is
-//! retried.
+//! Applying an entry changes the tables, and stores the entry in the local copy. Both changes are written to the
+//! journal in batches, and the catalog's version is written last.
 //!
 //! The work list is `sync.unapplied`, a set of keys. A key that the catalog no longer has stands for a removal.
-//! `apply_in_order` splits the keys into batches, `add_to_batch` turns each key into journal changes, and `apply_batch`
-//! writes those and takes the successful keys off the list.
-//!
-//! Two kinds of entry, those for which `is_stored_when_applied` is true, get special treatment: a *tombstone* orders
-//! the deletion of a topic, and a *broker key* is a configuration key for all brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,16 +25,14 @@ pub(super) const BATCH_LEN: usize = 256;
 
 /// The effects of a batch of entries of one kind, not yet visible in the tables.
 pub(super) struct Batch<'a> {
-    /// The whole catalog, as read from the name servers.
     pub(super) content: &'a Content,
-    /// Collects the local topics whose entries do not list this broker set (this master and its slaves) yet.
+    /// Collects the local topics whose entries do not list this set yet.
     pub(super) unplaced: &'a mut BTreeSet<String>,
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
     /// The retention times that this batch shortens. After the batch is written, they are logged and extended to retry
     /// topics.
     pub(super) retention_reductions: Vec<RetentionReduction>,
-    /// Whether the batch sets `fileReservedTime`, the commit log's retention time.
     pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
     topics_version: DataVersion,
@@ -179,13 +170,11 @@ impl Catalog {
             groups_version: self.metadata.groups.version(),
             now_ms: self.clock.now_ms(),
         };
-        // Compute the effects of each entry.
         let outcomes: BTreeMap<_, _> = keys
             .iter()
             .map(|key| (key, self.add_to_batch(key, &mut batch)))
             .collect();
-        // Find the route changes. A single changed topic is registered alone, unless it is unassigned (taken away from
-        // this broker set). Anything else needs a full registration.
+        // A single changed topic is registered alone, unless it is unassigned. Anything else needs a full registration.
         let mut deleted = Vec::new();
         for change in &batch.changes {
             match change {
@@ -269,8 +258,7 @@ impl Catalog {
     /// Called before an entry changes a table. If the local copy already has this entry, the table should have matched
     /// it, so the table's file must have been edited by hand; this logs a warning.
     ///
-    /// Only the first sync after a start or a change of role warns. It is recognised by `verdict`, the decision whether
-    /// this broker follows the catalog, being still unset.
+    /// Only the first sync after a start or a change of role warns. It is recognised by `verdict` being still unset.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
         if self

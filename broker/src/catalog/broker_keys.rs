@@ -1,10 +1,9 @@
-//! Handles the broker configuration keys that `mqadmin cluster alter` sets for the whole cluster. They are entries of
-//! the catalog, the cluster-wide settings on the name servers. A change has two stages:
+//! Handles the broker keys, which `mqadmin cluster alter` sets. A change has two stages:
 //!
 //! 1. The broker that gets the request validates the value, and writes it to the catalog (`change_broker_key`).
 //! 2. Every master reads the changed entry, and validates it against its own configuration and topics
-//!    (`apply_broker_key`), before it stores the entry in its *local copy* of the catalog. The master and its slaves
-//!    use a key as soon as it is in that copy.
+//!    (`apply_broker_key`), before it stores the entry in its local copy. The master and its slaves use a key as soon
+//!    as it is in that copy.
 
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::internal::catalog::content::Edits;
@@ -66,9 +65,9 @@ impl Catalog {
         Ok(new_config)
     }
 
-    /// Validates a changed key (`None`: a removed key), and adds its effects on message retention to `batch`, the
-    /// pending changes of this broker's tables. A new value is an operator's explicit request, so it may shorten the
-    /// retention of stored messages. A removal never does.
+    /// Validates a changed key (`None`: a removed key), and adds its effects on message retention to `batch`. A new
+    /// value is an operator's explicit request, so it may shorten the retention of stored messages. A removal never
+    /// does.
     pub(super) fn apply_broker_key(
         &self,
         key: &str,
@@ -98,7 +97,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds all broker keys of the local copy to `settings`.
     pub(super) fn export_broker_keys(&self, settings: &mut Edits) {
         for (key, entry) in self.local_copy().broker_keys() {
             settings.set(&key, &entry);

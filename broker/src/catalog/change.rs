@@ -1,12 +1,8 @@
-//! Changes the catalog (the cluster-wide settings on the name servers) with optimistic concurrency. A master reads the
-//! latest entries, computes edits from them, proposes the edits to the leading name server, and applies the result
-//! locally. After a conflict it starts again.
+//! Changes the catalog with optimistic concurrency. A master reads the latest entries, computes edits from them,
+//! proposes the edits to the leading name server, and applies the result locally. After a conflict it starts again.
 //!
-//! Most entries are applied by writing them to the *journal*, the broker's replicated log of metadata changes. Users
-//! are applied without it.
-//!
-//! A change can therefore fail at two stages: the name servers refuse it, or they accept it but this master cannot
-//! apply it. In the second case the catalog keeps the change, and `not_applied_error` tells the client so.
+//! A change can fail at two stages: the name servers refuse it, or they accept it but this master cannot apply it. In
+//! the second case the catalog keeps the change, and `not_applied_error` tells the client so.
 
 use std::time::Duration;
 
@@ -45,7 +41,6 @@ impl Catalog {
         &self,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<T, Refusal> {
-        // Ask the name servers whether the cluster has a catalog, unless that is known.
         self.probe().await;
         if !self.is_enabled() {
             return Err(no_catalog());
@@ -92,8 +87,7 @@ impl Catalog {
         changed.await.map(|((), change)| change)
     }
 
-    /// Runs the read, edit and propose cycle, repeating it after conflicts. The caller holds the lock on `sync`, this
-    /// master's progress in following the catalog. `sync.unapplied` has the keys whose entries it has yet to apply.
+    /// Runs the read, edit and propose cycle, repeating it after conflicts.
     pub(super) async fn change_locked(
         &self,
         sync: &mut SyncState,
@@ -130,7 +124,6 @@ impl Catalog {
                     }
                     proposed => proposed?,
                 }
-                // Read the accepted change back, and apply it.
                 let update = self
                     .read_now(sync)
                     .await
@@ -141,7 +134,7 @@ impl Catalog {
         }
     }
 
-    /// Sends the proposals in order. A large change has several, so it can fail partway.
+    /// A large change has several proposals, so it can fail partway.
     async fn propose(&self, proposals: &[Proposal]) -> Result<(), map::Refusal> {
         let name_servers = self.name_servers.clone().retrying_for(LEADER_TIMEOUT);
         for (accepted_count, proposal) in proposals.iter().enumerate() {

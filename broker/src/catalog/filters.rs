@@ -1,10 +1,6 @@
-//! Deploys, deletes, attaches and detaches message filters through the catalog, the cluster-wide key-value store of
-//! settings on the name servers. A broker *proposes* edits to the catalog, and every master then *applies* the changed
-//! entries to its local state.
+//! Deploys, deletes, attaches and detaches message filters through the catalog.
 //!
-//! An *attachment* binds a filter to a consumer group and topic. A *module* is the WebAssembly code of a filter
-//! version, which separate filter server processes run. The catalog has only a module's hash; the brokers store the
-//! code.
+//! The catalog has only a module's hash; the brokers store the code.
 //!
 //! An attachment is applied even if this broker lacks its module. Until the module has been fetched, the master and its
 //! slaves then hold back the group's messages instead of delivering them unfiltered.
@@ -93,7 +89,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds this broker's filter versions and attachments to `settings`, as catalog entries.
     pub(super) fn export_filters(&self, settings: &mut Edits) {
         for version in self.filters.deployed.versions() {
             settings.set(
@@ -120,17 +115,14 @@ impl Catalog {
         // Only validate: `change` passes the latest catalog to the closure, which makes no edits.
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
-        // Check that the filter servers can load a new module.
         if self.lacks_module(version) {
             let (filters, module) = (self.filters.clone(), module.clone());
             // A call to the filter servers blocks, so it must not run on what may be the runtime's only thread.
             in_thread(move || filters.runner.load_everywhere(None, &module).map(drop)).await??;
         }
-        // Store the module at this broker.
         let plan = |version: &FilterVersion| Ok(self.plan_local_deployment(version));
         let stored = may_block(|| self.filters.store_module(version.clone(), module, plan));
         stored?.wait(&self.log).await?;
-        // Add the version to the catalog, and remove the old versions that it displaces.
         self.change_authorized(requester, |catalog, edits| {
             if let DeploymentPlan::New { evicted } = self
                 .filters
@@ -177,7 +169,6 @@ impl Catalog {
         mut attachment: FilterAttachment,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        // Read the latest catalog without editing it, and fetch the version's module if this broker lacks it.
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
             .await?;
@@ -187,7 +178,6 @@ impl Catalog {
                 && self.lacks_module(version)
         });
         self.fetch_modules(versions).await?;
-        // Validate the attachment, and load it at the filter servers before proposing it.
         let (version, module) = self.filters.validate_attachment(&attachment)?;
         attachment.hash.clone_from(&version.hash);
         attachment.id = attachment_id(&attachment);

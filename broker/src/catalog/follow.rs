@@ -1,10 +1,6 @@
-//! The background task that keeps a broker up to date with the catalog (the cluster-wide settings on the name servers).
-//! A master long-polls the leading name server. A slave receives its local copy of the catalog through replication, so
-//! at startup it only waits until it has caught up with its master.
-//!
-//! A *term* here is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
-//! catalog. Within a term, the `Phase` says whether clients wait (`Waiting`), are served with possibly outdated
-//! settings (`Stale`), are served normally (`Current`), or are refused unless they are administrators (`AdminsOnly`).
+//! The background task that keeps a broker up to date with the catalog. A master long-polls the leading name server. A
+//! slave receives its local copy of the catalog through replication, so at startup it only waits until it has caught up
+//! with its master.
 //!
 //! A `Waiting` broker normally becomes `Current` through `follow`. It starts serving earlier, as `Stale`, if the wait
 //! limit passes (`enforce_wait_limit`), or if it has just become master and a quick check finds its copy up to date
@@ -27,7 +23,6 @@ use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 
 /// The duration of a long poll at the leader. Catalog entries that could not be applied are retried after each poll.
 const POLL_MS: i64 = 1_000;
-/// The backoff after a failure doubles from this value up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// How long a request waits while the name servers elect a leader. RocketMQ's tools time out after 3 s.
@@ -60,9 +55,7 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. Besides `follow` and its time limit, three loops run: a master
-    /// proposes its local changes of ACL users to the catalog, a slave without a master polls the users itself, and
-    /// missing filter modules are fetched. All of them restart with each term.
+    /// Follows the catalog until the broker stops. All of its loops restart with each term.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -114,8 +107,6 @@ impl Catalog {
         std::future::pending().await
     }
 
-    /// Gives up waiting for the catalog and serves with the local copy. Logs the reason if the broker was still
-    /// waiting.
     pub(super) fn stop_waiting(&self, term: u64) {
         if self.serve_with_copy(term) == Phase::Waiting {
             tracing::warn!("{}", self.why_not_following().unwrap_or_default());
@@ -124,7 +115,6 @@ impl Catalog {
 
     /// Lets a waiting broker serve with its possibly stale local copy. Returns the previous phase.
     fn serve_with_copy(&self, term: u64) -> Phase {
-        // Apply the broker configuration keys of the local copy.
         self.keys.refresh();
         self.log.catch_up.advance(term, |phase| match phase {
             Phase::Waiting => Phase::Stale,
@@ -156,7 +146,6 @@ impl Catalog {
         }
     }
 
-    /// Records the last attempt's error, and since when attempts have been failing. `None` clears it.
     fn set_last_failure(&self, refusal: Option<&Refusal>) {
         let mut view = self.view.lock();
         let since = view
@@ -188,13 +177,11 @@ impl Catalog {
     }
 
     /// One round at a master: reads the catalog from the leading name server, applies it, and proposes any entries
-    /// about this broker set (the master and its slaves) that the catalog lacks.
+    /// about this set that the catalog lacks.
     async fn follow_leader(self: &Arc<Self>) -> Result<(), Refusal> {
         let mut sync = self.lock_sync().await;
-        // Check that the broker's metadata log (the journal), which holds the local copy, is writable. It is not while
-        // this master is still recovering its log from a slave.
+        // The journal is not writable while this master is still recovering its log from a slave.
         drop(self.log.journal.writer()?);
-        // After a restore from backup, discard the local copy first.
         self.leave_if_restored().await?;
         if !self.is_enabled() {
             self.publish_verdict(&sync, MembershipVerdict::of(CatalogMembership::NoCatalog));

@@ -1,9 +1,5 @@
-//! Applies and changes the consumer groups in the catalog, the cluster-wide settings on the name servers. A group's
-//! settings and consume modes (pull or POP) are cluster-wide, whereas its offsets are local to each broker set (a
-//! master and its slaves).
-//!
-//! `Content` is the catalog as read, `Edits` are changes to propose to it, and `Batch` collects changes to this
-//! broker's own tables.
+//! Applies and changes the consumer groups in the catalog. A group's settings and consume modes (pull or POP) are
+//! cluster-wide, whereas its offsets are local to each set.
 
 use std::collections::BTreeMap;
 
@@ -54,10 +50,8 @@ impl Catalog {
                     .check_room_for_groups(batch.added_groups + 1)?;
                 batch.added_groups += 1;
             } else {
-                // Warn if the difference comes from a manual edit of the groups file.
                 self.warn_if_edited(Kind::Group, name, batch);
             }
-            // Add queues to the group's retry topic if the new settings ask for more.
             if let Some(retry_topic) = self.metadata.expanded_retry_topic(&group) {
                 batch.set_topic(self.metadata.topics.with_current_extras(retry_topic));
             }
@@ -72,7 +66,6 @@ impl Catalog {
         )
     }
 
-    /// Makes the group's consume modes (pull or POP, per topic) match the entry.
     fn apply_modes(&self, group: &str, entry: &GroupEntry, batch: &mut Batch<'_>) {
         let mut existing = self.log.tables().in_flight.modes_of(group);
         for (topic, mode) in &entry.modes {
@@ -113,8 +106,6 @@ impl Catalog {
         entry
     }
 
-    /// Returns the group's catalog entry, or else an entry for the group as it was auto-created here, or else the
-    /// default.
     fn current_group(&self, content: &Content, name: &str) -> Result<GroupEntry, Refusal> {
         let existing = || Some(self.entry_of_group(&self.metadata.groups.entry(name)?));
         Ok(content.get(name)?.or_else(existing).unwrap_or_default())
@@ -219,7 +210,6 @@ pub(super) fn groups_with_modes(content: &Content) -> impl Iterator<Item = &Entr
         .filter(|entry| entry.value.0.contains("\"modes\""))
 }
 
-/// Removes all groups' consume modes for a deleted topic.
 pub(super) fn remove_modes(content: &Content, topic: &str, edits: &mut Edits) {
     for entry in groups_with_modes(content) {
         if let Ok(mut group) = entry.decode::<GroupEntry>()

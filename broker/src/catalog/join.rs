@@ -1,15 +1,11 @@
-//! How a broker set (a master and its slaves) joins the catalog, the cluster-wide settings on the name servers. A set
-//! without settings joins automatically. For any other set, an operator runs `mqadmin cluster init` or `cluster join`:
+//! How a set joins the catalog. A set without settings joins automatically. For any other set, an operator runs
+//! `mqadmin cluster init` or `cluster join`:
 //!
 //! 1. `mqadmin` fetches the set's settings (`export_settings`), and merges them into the catalog.
 //! 2. It asks the set to `join`, and passes back the settings that it has merged. If they have changed meanwhile, the
 //!    command must be repeated.
 //! 3. The master stores the catalog (`initialize_copy`), applies it, and adds what the catalog lacks about this set
 //!    (`propose_missing_entries`).
-//!
-//! A set that has joined is a *member*. It keeps a *local copy* of the catalog's entries, and applies them to its
-//! metadata *tables*. Both are stored in the *journal*, the metadata records in the commit log. `Content` is the
-//! catalog as read from the name servers, and `SyncState` is this broker's state of synchronization with it.
 //!
 //! This file also handles a store that was restored from a backup, and has to join again, or was replaced by an empty
 //! one. The flag `wiped` in the set's catalog entry records such a replacement, after which the set's former messages
@@ -42,7 +38,6 @@ impl Catalog {
         self.log.refuse_on_slave()?;
         // Fails until the journal is writable. Before that, the tables may be incomplete.
         drop(self.log.journal.writer()?);
-        // Ask the name servers whether the cluster has a catalog, which `is_enabled` then reports.
         self.probe().await;
         let mut sync = self.lock_sync().await;
         // If there is no catalog yet, `mqadmin` is about to create one that lists this set. An empty store that finds
@@ -74,7 +69,6 @@ impl Catalog {
         &self,
         join: &Join,
     ) -> Result<Result<PendingChange, map::Refusal>, Refusal> {
-        // The answer will wait until the changes below are fsynced.
         let durability = self
             .log
             .capture_durability()
@@ -93,7 +87,6 @@ impl Catalog {
                 format!("{why}: repeat the command"),
             )))
         };
-        // The catalog that this broker has read does not include the merge.
         if content.version.id != join.version.id || content.version.revision < join.version.revision
         {
             return conflict(format!(
@@ -110,7 +103,6 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        // Store the catalog, and apply all its entries (`true`).
         may_block(|| {
             self.initialize_copy(&content, join.version.revision)?;
             self.apply_catalog(&mut sync, &content, true)
@@ -138,7 +130,7 @@ impl Catalog {
     }
 
     /// Detects that the set's store was replaced by an empty one, or that the original store or a backup is back. Puts
-    /// the new value of the set's `wiped` flag into `sync.wiped`, from where `propose_missing_entries` sends it to the
+    /// the new value of the `wiped` flag into `sync.wiped`, from where `propose_missing_entries` sends it to the
     /// catalog.
     pub(super) fn detect_replaced_store(&self, sync: &mut SyncState, content: &Content) {
         let set = &self.identity.name;
@@ -177,9 +169,8 @@ impl Catalog {
 
     /// Fills the local copy from `content`, without changing the tables yet.
     ///
-    /// A tombstone (`Kind::Mark`) records the cluster-wide deletion of a topic. Those up to revision
-    /// `skip_tombstones_to` predate the join, and must not delete this set's topic of the same name. Storing them in
-    /// the copy marks them as already applied.
+    /// Tombstones up to revision `skip_tombstones_to` predate the join, and must not delete this set's topic of the
+    /// same name. Storing them in the copy marks them as already applied.
     pub(super) fn initialize_copy(
         &self,
         content: &Content,
@@ -204,7 +195,6 @@ impl Catalog {
                 .map(|entry| Change::Catalog(CatalogCopyEdit::Store((*entry).clone())));
             self.log.journal.writer()?.write(edits)?;
         }
-        // Apply the copy's configuration keys to the running broker.
         self.keys.refresh();
         let complete = CatalogCopyEdit::Complete(content.version.clone());
         self.log
@@ -220,14 +210,13 @@ impl Catalog {
         self.metadata.force_topic_registration()
     }
 
-    /// Proposes what the catalog lacks about this set: the set's entry, and the placements (queue counts and
-    /// permissions) of topics that were auto-created here.
+    /// Proposes what the catalog lacks about this set: the set's entry, and the placements of topics that were
+    /// auto-created here.
     pub(super) async fn propose_missing_entries(
         &self,
         sync: &mut SyncState,
     ) -> Result<(), Refusal> {
         let set = &self.identity.name;
-        // Skip if this broker is not the master of a member set, or if nothing is missing.
         if self.latest().is_none()
             || self.local_copy().contains(Kind::Set, set)
                 && sync.unplaced.is_empty()
@@ -253,7 +242,6 @@ impl Catalog {
         outcome
     }
 
-    /// The path of the marker file that a restore from backup leaves in the store.
     pub(super) fn restore_marker(&self) -> PathBuf {
         self.config
             .get()

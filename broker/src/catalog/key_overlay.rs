@@ -1,11 +1,10 @@
-//! Overlays the cluster-wide configuration keys on this broker's local configuration. The keys are part of the catalog,
-//! the cluster-wide settings on the name servers. They are read from the store's own copy of the catalog, so slaves,
-//! replaced brokers and restored stores have them without asking a name server.
+//! Overlays the cluster-wide configuration keys on this broker's local configuration. They are read from the store's
+//! own copy of the catalog, so slaves, replaced brokers and restored stores have them without asking a name server.
 //!
 //! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins:
 //!
 //! 1. `cluster alter` stores the value in the catalog, with the time of the change (`at_ms`). `refresh` puts it into
-//!    the configuration's *overlay*, where it hides the local value.
+//!    the configuration's overlay.
 //! 2. `broker alter` (`alter_locally`) sets the local value, which takes the key out of the overlay. The catalog
 //!    entry's `at_ms` is saved as an *override*, so that neither `refresh` nor a restart applies that entry again.
 //! 3. Another `cluster alter` gives the entry a new `at_ms`. The override no longer matches, so the cluster's value
@@ -68,7 +67,6 @@ impl KeyOverlay {
         overlay
     }
 
-    /// Makes the configuration agree with the copy of the catalog.
     pub(crate) fn refresh(&self) {
         let entries = self.catalog_copy.broker_keys();
         if entries != *self.applied.lock() {
@@ -81,7 +79,6 @@ impl KeyOverlay {
         let update = self
             .config
             .set_overlay(&self.effective_keys(&entries, overrides));
-        // Warn if a cluster-wide value hides one from this broker's file, environment or command line.
         for key in update.changed.iter().map(|change| change.key) {
             let origin = self.config.origin(key);
             if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
@@ -100,7 +97,6 @@ impl KeyOverlay {
         *self.applied.lock() = entries;
     }
 
-    /// The cluster-wide keys that are valid and not overridden at this broker, with their values.
     fn effective_keys<'e>(
         &self,
         entries: &'e ClusterKeys,
@@ -169,7 +165,6 @@ impl KeyOverlay {
             .map_err(|error| error.to_string())
     }
 
-    /// Logs changed keys and notifies the components that cache configuration values.
     fn publish(&self, update: &Update) {
         for change in &update.changed {
             tracing::info!(
@@ -192,7 +187,6 @@ impl KeyOverlay {
     /// Reports where each key's value comes from, for `mqadmin broker describe`.
     pub(crate) fn origins(&self) -> KeyOrigins {
         let config = self.config.to_arc();
-        // `show` calls its closure with each key and its value.
         let mut defaults = BTreeMap::new();
         BrokerConfig::default().show(&mut |key, value| _ = defaults.insert(key.name, value));
         let mut answer = KeyOrigins::default();
@@ -206,7 +200,6 @@ impl KeyOverlay {
                         .extend(at_start.map(|origin| (key.name.to_owned(), origin.to_string())));
                     "broker alter".to_owned()
                 }
-                // Omit keys that have no effect or have their default value.
                 _ if key.ignored.is_some() || defaults.get(key.name) == Some(&value) => return,
                 _ if config.store.enable_controller_mode
                     && ["brokerRole", "brokerId"].contains(&key.name) =>

@@ -1,9 +1,4 @@
 //! Applies each kind of catalog entry to the broker's metadata tables, and exports those tables as entries.
-//!
-//! The *catalog* holds the cluster-wide settings. A broker stores its copy of the catalog, and the resulting table
-//! changes, in its *journal*, a replicated log of metadata changes. A `Kind::Set` entry describes a broker set (a
-//! master and its slaves), a `BrokerKey` is a broker configuration key, and a `Mark` is the tombstone of a deleted
-//! topic.
 
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::SetEntry;
@@ -38,8 +33,6 @@ pub(super) fn is_journalled(kind: Kind) -> bool {
     JOURNALLED.contains(&kind)
 }
 
-/// Whether an entry of this kind is stored in the local copy of the catalog only after it has been applied
-/// successfully.
 pub(super) fn is_stored_when_applied(kind: Kind) -> bool {
     matches!(kind, Kind::Mark | Kind::BrokerKey)
 }
@@ -76,7 +69,6 @@ impl Catalog {
         }
     }
 
-    /// This broker's current settings, as catalog entries.
     pub(super) fn local_settings(&self) -> Edits {
         let mut settings = Edits::default();
         self.export_topics(&mut settings);

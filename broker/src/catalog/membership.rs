@@ -1,7 +1,6 @@
-//! Decides whether this broker set (a master and its slaves) applies the catalog, the cluster-wide settings read from
-//! the leading name server. The set keeps a *local copy* of the catalog in its journal, the replicated log of metadata
-//! changes. It applies only a catalog that continues the history of that copy. Any other could delete what an operator
-//! wants to keep, or bring back what was deleted.
+//! Decides whether this set applies the catalog that it has read from the leading name server. It applies only a
+//! catalog that continues the history of its local copy. Any other could delete what an operator wants to keep, or
+//! bring back what was deleted.
 //!
 //! Each update from the leader goes through `handle_update`, which reaches one of four verdicts:
 //!
@@ -10,10 +9,6 @@
 //!   them.
 //! - `Lost`: the name servers lack changes that this set has applied. `mqadmin cluster init` rebuilds the catalog.
 //! - `NoCatalog`: neither the name servers nor this set have a catalog.
-//!
-//! `publish_verdict` then updates the broker's `Phase`, which decides what happens to clients. In `Waiting`, their
-//! requests wait for the catalog. In `Stale`, they are served with unverified settings, and in `Current` with
-//! up-to-date ones. In `AdminsOnly`, producers and consumers are refused.
 //!
 //! Users are not in the local copy, because they have passwords. They are applied separately, to a file with its own
 //! catalog version (`users_version`).
@@ -40,7 +35,6 @@ impl MembershipVerdict {
         }
     }
 
-    /// The name servers have lost all or part of the catalog.
     fn lost(what: &str) -> Self {
         let reason = format!(
             "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the copies of the sets"
@@ -51,7 +45,6 @@ impl MembershipVerdict {
         }
     }
 
-    /// The set's settings do not come from this catalog, so an operator has to merge them with `cluster join`.
     fn outside(set: &str, why: &str) -> Self {
         let reason = format!(
             "{set} does not follow the cluster's catalog, because it {why}: run `mqadmin cluster join {set}`"
@@ -89,7 +82,6 @@ impl Catalog {
         Arc::make_mut(&mut self.view.lock().content).update(update);
         let content = self.content();
 
-        // If the catalog lists this set but its store is empty, the set is to be flagged as wiped in the catalog.
         if !is_incremental {
             self.detect_replaced_store(sync, &content);
         }
@@ -113,7 +105,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Applies the changed entries, or all entries if `applies_all` is set.
     pub(super) fn apply_catalog(
         &self,
         sync: &mut SyncState,
@@ -146,7 +137,6 @@ impl Catalog {
                 self.view.lock().verdict = Some(MembershipVerdict::of(CatalogMembership::Member))
             }
         }
-        // Wake the tasks that wait for a round of applying.
         self.rounds.send_replace(());
         applied
     }
@@ -164,9 +154,8 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // A set learns of a topic's deletion from a tombstone, and the catalog keeps only a limited number of those.
-        // This entry, which has no name, holds the revision of the newest tombstone that was dropped. A set whose copy
-        // is older can no longer learn of that deletion.
+        // The catalog keeps only a limited number of tombstones. This entry, which has no name, holds the revision of
+        // the newest tombstone that was dropped. A set whose copy is older can no longer learn of that deletion.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
@@ -197,11 +186,11 @@ impl Catalog {
             .values()
             .filter(|entry| entry.revision <= local_version.revision);
         old_entries.any(|entry| match Kind::split(&entry.key) {
-            // The copy stores a topic tombstone (`Mark`) only once it is applied, so a missing one proves nothing.
-            // Nor does a missing fence, which a master of release 0.1.6 does not store.
+            // The copy stores a tombstone only once it is applied, so a missing one proves nothing. Nor does a missing
+            // fence, which a master of an earlier release does not store.
             Some((Kind::Mark | Kind::Fence, _)) | None => false,
-            // Broker configuration keys are also stored only once applied, and a master of release 0.1.5 stores none.
-            // So a missing or older entry in the copy is normal. Only a different entry that is at least as new proves
+            // Broker keys are also stored only once applied, and a master of an earlier release stores none. So a
+            // missing or older entry in the copy is normal. Only a different entry that is at least as new proves
             // divergence.
             Some((Kind::BrokerKey, _)) => self
                 .local_copy()
@@ -213,7 +202,6 @@ impl Catalog {
         })
     }
 
-    /// Records and logs a verdict, and updates the phase that determines which clients this broker serves.
     pub(super) fn publish_verdict(&self, sync: &SyncState, verdict: MembershipVerdict) {
         let catch_up = &self.log.catch_up;
         let previous = self.view.lock().verdict.replace(verdict.clone());

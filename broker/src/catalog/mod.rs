@@ -1,22 +1,15 @@
-//! The broker's side of the catalog: the settings that all broker sets (each a master and its slaves) of a cluster
-//! share, and that the name servers store.
+//! The broker's side of the catalog. The architecture page traces a change through these modules.
 //!
-//! A master reads the catalog into memory, and *applies* its entries: it updates its own tables of topics, groups and
-//! so on to match. It writes those updates and a copy of the entries to the *journal*, the log of metadata changes that
-//! is replicated to its slaves. Applying an entry twice changes nothing, so a new master simply applies all of them.
+//! The modules use these terms:
 //!
-//! | module | what |
-//! |---|---|
-//! | `follow` | the task that polls the catalog, and the wait after a start or a failover |
-//! | `membership` | whether this set may apply the catalog that it has read |
-//! | `apply` | writes entries and their effects to the journal |
-//! | `change` | proposes changes |
-//! | `join` | a set exports its settings, and becomes a member |
-//! | `report` | status and warnings for operators |
-//! | `kinds` | dispatches each kind of entry to its module |
-//! | `topics`, `topic_changes`, `tombstones`, `groups`, `users`, `quotas`, `filters`, `broker_keys` | apply and change entries of these kinds |
-//! | `key_overlay` | overlays cluster-wide keys on the local configuration |
-//! | `modules` | fetches the modules of filters from other sets |
+//! - A set that has joined the catalog is a *member* of it. The *verdict* is the result of the last comparison of its
+//!   local copy with the name servers' catalog.
+//! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads: it makes its tables
+//!   match them. An entry that cannot be fully applied stays *pending*, and is retried.
+//! - A *term* is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
+//!   catalog.
+//! - `Content` is the catalog as read, `Edits` are changes to propose, and `Batch` collects changes of the tables. A
+//!   tombstone is an entry of `Kind::Mark`.
 
 mod apply;
 mod broker_keys;
@@ -64,7 +57,6 @@ use crate::state::CatalogCopy;
 pub(crate) use change::Requester;
 pub(crate) use key_overlay::KeyOverlay;
 
-/// The service that keeps this broker in sync with the catalog, and proposes changes to it.
 pub(crate) struct Catalog {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) keys: KeyOverlay,
@@ -89,12 +81,10 @@ pub(crate) struct Catalog {
     pub(crate) rounds: watch::Sender<()>,
 }
 
-/// A master's progress in synchronizing with the catalog. To *propose* is to ask the name servers to change it.
+/// A master's progress in synchronizing with the catalog.
 #[derive(Default)]
 pub(crate) struct SyncState {
-    /// The term of [`crate::log::CatalogCatchUp`] in which this state was built: a local counter that increases at
-    /// startup, on a change of role, and when the broker learns of a catalog. A new term starts the synchronization
-    /// over.
+    /// The term in which this state was built. A new term starts the synchronization over.
     term: u64,
     /// The number of updates handled. If it changes during a long poll, that poll's answer may be outdated, and is
     /// discarded.
@@ -130,7 +120,6 @@ pub(crate) struct View {
     missing_module: Option<String>,
 }
 
-/// Whether this set is a member of the catalog, and if not, why.
 #[derive(Clone, PartialEq)]
 struct MembershipVerdict {
     membership: CatalogMembership,
@@ -160,7 +149,6 @@ impl Catalog {
             .then(|| view.content.clone())
     }
 
-    /// Returns a receiver that is notified after each round of applying entries.
     pub(crate) fn watch_rounds(&self) -> watch::Receiver<()> {
         self.rounds.subscribe()
     }
@@ -169,7 +157,6 @@ impl Catalog {
         self.view.lock().content.clone()
     }
 
-    /// This set's copy of the catalog, which is stored in the journal.
     fn local_copy(&self) -> &CatalogCopy {
         &self.log.tables().catalog
     }

@@ -1,6 +1,5 @@
-//! Fetches the WebAssembly modules of deployed filters. The catalog (the cluster-wide settings on the name servers)
-//! holds only their hashes, so a master downloads each missing module from any broker that has it, and verifies the
-//! hash.
+//! Fetches the WebAssembly modules of deployed filters. The catalog holds only their hashes, so a master downloads each
+//! missing module from any broker that has it, and verifies the hash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +26,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const HEDGE_DELAY: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The versions of all filters in a catalog.
 pub(super) fn versions_in(catalog: &Content) -> Vec<FilterVersion> {
     let entries = catalog.of_kind(Kind::Filter);
     entries
@@ -59,7 +57,6 @@ impl Catalog {
         DeploymentPlan::New { evicted }
     }
 
-    /// The versions in the catalog whose modules this master lacks.
     pub(crate) fn missing_modules(&self) -> Vec<FilterVersion> {
         let mut versions = self
             .latest()

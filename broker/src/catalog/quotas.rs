@@ -1,6 +1,5 @@
-//! Keeps this broker's table of account quotas in step with the catalog, the cluster-wide settings that the name
-//! servers store. An account's quota is a set of attributes, such as `send.rate=1000`. Topic and group quotas are not
-//! handled here: they are attributes of the topic or group.
+//! Keeps this broker's table of account quotas in step with the catalog. An account's quota is a set of attributes,
+//! such as `send.rate=1000`. Topic and group quotas are not handled here: they are attributes of the topic or group.
 
 use minimq_protocol::body::Attributes;
 use minimq_protocol::internal::attributes::Owner;
@@ -17,8 +16,6 @@ use super::apply::Batch;
 use super::{Catalog, Requester};
 
 impl Catalog {
-    /// Adds to `batch` the change, if any, that makes the account's local quota match its catalog `entry`. Without an
-    /// entry, the account has no quota.
     pub(super) fn apply_quota(
         &self,
         account: &str,
@@ -36,7 +33,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds a catalog entry to `settings` for each account that has a quota at this broker.
     pub(super) fn export_quotas(&self, settings: &mut Edits) {
         let table = &self.log.tables().account_quotas;
         for account in table.accounts() {

@@ -1,15 +1,5 @@
-//! Reports whether this broker *follows* the catalog, the cluster-wide settings at the name servers: whether it polls
-//! for their changes and applies them to its local copy. `report` answers admin tools and slaves, `progress` goes to
-//! the name servers, `refusal` to clients, and `warning` to the health check.
-//!
-//! The reports combine two sources:
-//!
-//! - The `Phase` in `log.catch_up` says what the broker may do. It is `Waiting` while requests wait for it to catch up,
-//!   `Stale` while it serves with possibly outdated settings, and `Current` once it has caught up or if it knows of no
-//!   catalog. In `AdminsOnly` it refuses producers and consumers, because it has yet to join the catalog.
-//! - `view` has the causes. Its *verdict* is the result of the last comparison of the local copy with the name servers'
-//!   catalog, and `sync_failure` is the error of failing polls. An entry is *pending* if it was read but could not be
-//!   fully applied.
+//! Reports whether this broker follows the catalog. `report` answers admin tools and slaves, `progress` goes to the
+//! name servers, `refusal` to clients, and `warning` to the health check.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +18,6 @@ use super::Catalog;
 /// A failure to reach the catalog is reported only after this long, because every election among the name servers
 /// causes a brief one.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(3);
-/// Maximum number of pending entries reported to the name servers in a poll.
 const MAX_REPORTED_PENDING: usize = 8;
 /// A topic resize pauses sends for about 35 s. After this time the resize is considered stuck or abandoned.
 const MAX_EXPECTED_PAUSE: Duration = Duration::from_secs(120);
@@ -161,13 +150,10 @@ impl Catalog {
         self.why_not_following().or_else(|| self.pending_warning())
     }
 
-    /// A health problem that lists the topics whose sends are paused, if any.
     pub(crate) fn paused_topics_problem(&self) -> Option<Problem> {
         pause_problem(&self.local_copy().paused_topics())
     }
 
-    /// Describes a pending entry. If there is none, says why this master lacks a filter's WebAssembly module, or else
-    /// why it could not propose its local changes of users to the catalog.
     fn pending_warning(&self) -> Option<String> {
         let view = self.view.lock();
         let Some((key, why)) = view.pending.first_key_value() else {

@@ -1,6 +1,5 @@
-//! Cluster-wide deletion of topics. A deletion is recorded as a tombstone (type `Mark`) in the catalog, the
-//! cluster-wide settings on the name servers. Each broker set (a master and its slaves) applies a tombstone once. The
-//! mere absence of a topic's catalog entry never deletes the topic.
+//! Cluster-wide deletion of topics. Each set applies a tombstone once. The mere absence of a topic's catalog entry
+//! never deletes the topic.
 //!
 //! A broker may learn of a deletion late. If it has stored messages for the topic since then, it keeps them and
 //! "closes" the topic instead: it removes the read and write permissions.
@@ -26,13 +25,13 @@ use super::{Catalog, Requester, SyncState};
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// Maximum number of messages searched per wait queue (an internal queue of timer, delayed or transactional messages of
-/// all topics). If more have arrived since the tombstone, one of them is assumed to belong to the deleted topic.
+/// Maximum number of messages searched per wait queue. If more have arrived since the tombstone, one of them is assumed
+/// to belong to the deleted topic.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
-    /// Proposes a catalog change that replaces the topic's entry with a tombstone, and removes the consume modes (pull
-    /// or pop) that groups have set for the topic.
+    /// Proposes a catalog change that replaces the topic's entry with a tombstone, and removes the consume modes that
+    /// groups have set for the topic.
     pub(crate) async fn delete_everywhere(
         &self,
         topic: &str,
@@ -91,7 +90,6 @@ impl Catalog {
         entry: Option<&Entry>,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
-        // Ignore the removal of a tombstone, and tombstones of system topics or invalid names.
         let Some(entry) = entry.filter(|_| self.metadata.check_name(topic).is_ok()) else {
             return Ok(());
         };
@@ -107,7 +105,6 @@ impl Catalog {
         } else if self.store.queues().of_topic(topic).is_empty()
             && self.log.tables().offsets.groups_of(topic).is_empty()
         {
-            // Nothing is left of the topic: no settings, queues or consumer offsets.
             return Ok(());
         }
         let version = batch.next_topics_version();
@@ -155,7 +152,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Whether the topic's last message in any queue, or in the archive, is newer than `cutoff_ms`.
     fn has_stored_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in self.store.queues().of_topic(topic) {
             let last = queue.max_offset() - 1;
@@ -175,8 +171,6 @@ impl Catalog {
             .is_some_and(|segment| segment.last_ms > cutoff_ms))
     }
 
-    /// Whether the topic has timer, delayed or uncommitted transactional messages newer than `cutoff_ms`. These are in
-    /// wait queues, not yet in the topic's own queues.
     fn has_waiting_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in WaitQueue::all(&self.store) {
             let waiting = queue.waiting_offsets(self.log.tables());

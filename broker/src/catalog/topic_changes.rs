@@ -1,12 +1,8 @@
-//! Creates, updates and deletes topics through the catalog (the cluster-wide settings). A topic's attributes are
-//! cluster-wide. Its *placement* (queue counts and permissions) is per broker set (a master and its slaves), so
-//! changing or deleting a placement affects only the sets that the request addresses.
+//! Creates, updates and deletes topics through the catalog. A topic's attributes are cluster-wide. Its placement is per
+//! set, so changing or deleting a placement affects only the sets that the request addresses.
 //!
-//! The name servers keep the catalog. Each change here is an `edit` closure, which reads the current catalog
-//! (`Content`) and adds to `Edits`. `change` and `change_journalled` fetch the catalog, run the closure, propose its
-//! edits to the name servers, and apply the result at this broker. After a conflict they run the closure again.
-//! Fetching may revoke the requester's rights, so the closure rechecks them. The returned `PendingChange` lets the
-//! caller wait until the change is durable on this set.
+//! Each change is an `edit` closure, which runs again after a conflict. Fetching the catalog may revoke the requester's
+//! rights, so the closure rechecks them.
 //!
 //! A *resize* is a multi-step change of placements that `mqadmin` drives.
 
@@ -161,7 +157,6 @@ impl Catalog {
         self.metadata.check_room_for_topics(added.count())
     }
 
-    /// Returns the entry with the attribute changes of `requested` applied.
     fn with_attributes(
         &self,
         existing: Option<TopicEntry>,
@@ -185,8 +180,8 @@ impl Catalog {
                 .check_reserve_time(&config, &after)
                 .map_err(Refusal::error)?;
             // A shorter retention deletes messages, so it needs an extra right. The topic may exist only at other sets,
-            // so the old retention comes from the catalog entry. If this set's archive (long-term storage) has recorded
-            // a longer one, that counts instead.
+            // so the old retention comes from the catalog entry. If this set's archive has recorded a longer one, that
+            // counts instead.
             let old_hours = tables
                 .configured_retention_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
@@ -264,13 +259,11 @@ impl Catalog {
         content: &Content,
     ) -> Result<(), Refusal> {
         let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
-        // Whether the route shows this set with 0 write queues and with the requested number of read queues.
         let may_be_copied_from = |(set, placement): (&String, &Placement)| {
             let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
             is_leaving && placement.read == requested.read_queue_nums
         };
         let local = entry.sets.get(&self.identity.name);
-        // Refuse only if the request would change this set's permissions or take its write queues away.
         if requested.write_queue_nums == 0
             && local.is_some_and(|local| local.perm != requested.perm || local.write > 0)
             && entry.sets.iter().any(may_be_copied_from)
@@ -290,8 +283,8 @@ impl Catalog {
             .attributes
             .into_iter()
             .map(|(key, value)| (format!("+{key}"), value));
-        // Keep the request's own changes too (`+key` sets, `-key` removes): a topic without an entry may have local
-        // attributes that the request removes.
+        // Keep the request's own changes too: a topic without an entry may have local attributes that the request
+        // removes.
         let existing = self
             .metadata
             .topics
@@ -380,7 +373,6 @@ impl Catalog {
         self.change(edit).await
     }
 
-    /// The topics whose local retention is longer than that in the catalog, with the local retention in hours.
     pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
         let longer = |(name, topic): (String, FullTopic)| {
             let hours = topic_retention_hours(&topic)?;

@@ -1,9 +1,7 @@
-//! Applies the topic entries of the catalog (the cluster-wide settings) to the broker's topic table, and exports the
-//! table as entries. A *placement* is a topic's queue counts and permissions at one broker set (a master and its
-//! slaves). A deleted topic leaves a *tombstone* entry (`Kind::Mark`).
+//! Applies the topic entries of the catalog to the topic table, and exports the table as entries.
 //!
-//! Applying an entry adds changes to a `Batch`, which the caller writes. An error does not take them back. It means
-//! that the entry is not fully applied, and stays *pending*.
+//! Applying an entry adds changes to a `Batch`, which the caller writes. An error does not take them back: the entry
+//! stays pending.
 //!
 //! This set may have a topic although the topic's entry does not list the set. `apply_topic` then keeps the local
 //! placement and notes the topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the
@@ -43,7 +41,6 @@ impl Catalog {
         }
         let entry: TopicEntry = entry.decode()?;
         let existing = self.metadata.topics.entry(name);
-        // If the entry should list this set but does not, remember to propose the local placement.
         if self.unlisted_placement(name, &entry).is_some() {
             batch.unplaced.insert(name.to_owned());
         }
@@ -98,7 +95,7 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // Check for unread messages, unless the operator has given them up by retiring the set (taking it out of use).
+        // Check for unread messages, unless the operator has given them up by retiring the set.
         let reduction_check = match self.is_retired() {
             true => Ok(()),
             false => self
@@ -150,7 +147,6 @@ impl Catalog {
                 .check_room_for_topics(batch.added_topics + 1)?;
             batch.added_topics += 1;
         } else {
-            // Warns if the local topic differs because somebody has edited the table's file by hand.
             self.warn_if_edited(Kind::Topic, name, batch);
         }
         // A new retention may also change the table of archived topics. Write that change before the topic. After a
@@ -187,8 +183,6 @@ impl Catalog {
     /// The topic's local placement, if its catalog entry should list this set but does not.
     fn unlisted_placement(&self, name: &str, entry: &TopicEntry) -> Option<Placement> {
         let set = &self.identity.name;
-        // Nothing to add if the entry knows this set, while a resize has paused the topic, or for topics that have no
-        // placements.
         if entry.sets.contains_key(set)
             || entry.left.contains(set)
             || entry.is_paused()

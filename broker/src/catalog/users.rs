@@ -1,7 +1,4 @@
-//! Synchronizes the users and access policies of a broker set (a master and its slaves) with the catalog, the
-//! cluster-wide settings on the name servers. A master *proposes* a change by sending it to the name servers,
-//! and *catches up* by fetching and applying the catalog. A set that has not *joined* the catalog still uses its own
-//! settings.
+//! Synchronizes the users and access policies of a set with the catalog.
 //!
 //! Users have passwords, so a broker stores them in `users.json`, and not in the commit log like other metadata.
 //! Changes travel in four ways:
@@ -110,8 +107,7 @@ impl Catalog {
             .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
 
-    /// The signers of all sets that are not retired (out of use). For this set, the current accounts are used instead
-    /// of its entry.
+    /// The signers of all sets that are not retired. For this set, the current accounts are used instead of its entry.
     fn signers_in(&self, catalog: &Content) -> Vec<String> {
         let is_retired = |set| {
             matches!(
@@ -130,7 +126,6 @@ impl Catalog {
             .collect()
     }
 
-    /// This set's current signers, if they differ from those in the catalog.
     fn changed_signers(&self, catalog: &Content) -> Option<Signers> {
         let known: Signers = catalog.get(&self.identity.name).ok()?.unwrap_or_default();
         let accounts = BTreeSet::from_iter(self.replication.member_accounts());
@@ -179,8 +174,6 @@ impl Catalog {
         while self.config.get().is_slave() {
             let lacks_master = !self.log.catch_up.is_current()
                 || self.replication.master.replication_problem().is_some();
-            // No polling is needed: the slave has a master, or its users do not come from a catalog. Drop the cached
-            // catalog.
             if !lacks_master || self.users_version().is_none() {
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
@@ -203,7 +196,6 @@ impl Catalog {
         // would not reveal.
         let answer = answer.inspect_err(|_| *catalog = Content::default());
         catalog.update(answer.map_err(|refusal| refusal.remark)?);
-        // Apply only if the local users come from this same catalog, and predate its last change of users.
         let revision = local_users.active().revision_in(&catalog.version.id);
         if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
             may_block(|| local_users.apply_catalog(catalog))?;

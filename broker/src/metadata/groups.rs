@@ -1,8 +1,4 @@
 //! Creates, changes and deletes consumer groups on request.
-//!
-//! Changes are written to the journal, the metadata records in the commit log, which also updates the broker's tables.
-//! Methods return a `PendingChange`, with which the caller waits until the journal is durable up to the end of the
-//! write.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -115,7 +111,6 @@ impl Metadata {
         })
     }
 
-    /// Deletes a group's settings and, with `removes_offsets`, its offsets.
     pub(crate) fn delete_group(
         &self,
         group: &str,

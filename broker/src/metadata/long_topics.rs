@@ -1,8 +1,8 @@
-//! Handles topics that must be kept longer than the commit log is, and therefore need the archive (tiered storage). A
-//! topic's retention is its attribute `reserve.time`, and the log's is `fileReservedTime`, both in hours.
+//! Handles topics that must be kept longer than the commit log is, and therefore need the archive. A topic's retention
+//! is its attribute `reserve.time`, and the log's is `fileReservedTime`, both in hours.
 //!
-//! The replicated *archive table* records the retention of these topics, so that master and slaves keep their log files
-//! until the messages are archived.
+//! The archive table records the retention of these topics, so that master and slaves keep their log files until the
+//! messages are archived.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;

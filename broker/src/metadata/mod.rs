@@ -1,16 +1,8 @@
 //! Manages a broker's topics and consumer groups (`TopicConfigManager` and `SubscriptionGroupManager` of RocketMQ
-//! 4.9.8). Changes are persisted in the *journal*: metadata records in the commit log. This file defines the shared
-//! state, and creates the built-in topics and groups (*system items*).
+//! 4.9.8). The built-in topics and groups are the *system items*.
 //!
-//! | module | purpose |
-//! |---|---|
-//! | `topics`, `groups` | create, change and delete them for admin requests |
-//! | `new_topics`, `new_groups` | create them automatically on first use |
-//! | `long_topics` | handles topics whose retention exceeds that of the commit log |
-//! | `retention_reduction` | handles requests that shorten retention |
-//! | `permissions` | validates consumer requests against broker, group and topic settings |
-//! | `queue_choice` | chooses a queue for a message that has none |
-//! | `registration` | tracks which changes the name servers have received |
+//! Changes go through the journal, whose writer is also the lock on the tables. Those of admin requests are fsynced
+//! even with `ASYNC_FLUSH`. In a request, attributes are edits: `+key` sets and `-key` removes.
 
 mod groups;
 mod long_topics;
@@ -42,7 +34,6 @@ pub(crate) use registration::{REGISTRATION_WAIT, Registration};
 pub(crate) use retention_reduction::{RetentionReduction, changes_retention};
 pub(crate) use topics::change_attributes;
 
-/// The topics and groups of a broker.
 pub(crate) struct Metadata {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
@@ -52,7 +43,6 @@ pub(crate) struct Metadata {
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) registration: Arc<Registration>,
-    /// Whether tiered storage for old messages is configured.
     pub(crate) has_archive: bool,
     /// True from when this broker becomes master until it has created the system topics and groups.
     pub(crate) lacks_system_items: AtomicBool,

@@ -1,5 +1,4 @@
 //! Creates consumer groups automatically when a consumer first uses them, within the limits on their names and number.
-//! A new group is persisted through the writer of the broker's metadata log, which is also the lock on the metadata.
 
 use std::sync::Arc;
 
@@ -46,7 +45,6 @@ impl Metadata {
         Some(created)
     }
 
-    /// Refuses a group that does not exist, without creating it.
     pub(crate) fn check_group_exists(&self, group: &str) -> Result<(), Refusal> {
         if self.groups.contains(group) {
             return Ok(());
@@ -54,7 +52,6 @@ impl Metadata {
         Err(self.group_missing(group))
     }
 
-    /// Fails if `added` more groups would exceed `maxGroups`.
     pub(crate) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
         let count = self.groups.len();
         let limit = self.config.get().max_groups;

@@ -125,9 +125,9 @@ impl Metadata {
         Ok(topic)
     }
 
-    /// Checks a topic that is being auto-created against the catalog, the cluster-wide metadata. The catalog decides
-    /// which brokers have the topics that it lists, so creating one of those here is refused. The exception is a retry
-    /// or dead-letter topic, which is created with the catalog's attributes.
+    /// Checks a topic that is being auto-created against the catalog. The catalog decides which brokers have the topics
+    /// that it lists, so creating one of those here is refused. The exception is a retry or dead-letter topic, which is
+    /// created with the catalog's attributes.
     fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
@@ -160,7 +160,6 @@ impl Metadata {
     }
 }
 
-/// `topicSysFlag` of a retry topic.
 pub(crate) fn retry_topic_flag(unit_mode: bool) -> i32 {
     if unit_mode { UNIT_SUBSCRIPTION } else { 0 }
 }

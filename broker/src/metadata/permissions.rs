@@ -81,7 +81,6 @@ impl Metadata {
         }
     }
 
-    /// The refusal for a group that does not exist and is not created automatically.
     pub(crate) fn group_missing(&self, group: &str) -> Refusal {
         let remark = format!(
             "subscription group not exist, {group} \nSee http://rocketmq.apache.org/docs/faq/ for further details."

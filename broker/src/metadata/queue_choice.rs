@@ -1,6 +1,5 @@
 //! Makes sure that a message lands where consumers will read it. Chooses a queue if the sender chose none. For a
-//! message that the broker has held back (delayed, or in an open transaction), also handles a destination queue or
-//! topic that has disappeared meanwhile.
+//! waiting message, also handles a destination queue or topic that has disappeared meanwhile.
 
 use std::sync::atomic::Ordering;
 
@@ -12,7 +11,6 @@ use crate::state::MAX_QUEUES;
 use super::Metadata;
 
 impl Metadata {
-    /// Chooses a queue for a message without a queue id.
     pub(crate) fn random_queue(&self, topic: &TopicConfig) -> i32 {
         readable_queue(topic, fastrand::i32(0..topic.write_queue_nums.max(1)))
     }

@@ -29,7 +29,6 @@ pub struct Registration {
     last_errors: Mutex<HashMap<String, Option<String>>>,
 }
 
-/// The last changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecentChanges {
     /// The number of changes since startup.
@@ -52,7 +51,6 @@ impl Registration {
         self.add(None);
     }
 
-    /// Records that one topic was created or changed.
     pub(crate) fn topic_changed(&self, topic: &Arc<TopicConfig>) {
         self.add(Some(topic.clone()));
     }

@@ -2,15 +2,8 @@
 //! settings. A reduction removes messages, so making one through the attribute needs the right to delete the topic.
 //! Broker settings need an admin anyway.
 //!
-//! The commit log keeps messages for `fileReservedTime`. Topics with a longer retention are also kept in an archive,
-//! and the *archive table*, a metadata table, records for how long. So a topic has three retention values:
-//!
-//! - *configured*: what its attributes and the broker's settings ask for;
-//! - *recorded*: its entry in the archive table;
-//! - *effective*: the longer of the two, which is the one that applies.
-//!
-//! Lowering the configured value alone therefore leaves an archived topic's messages in place. The request must lower
-//! the recorded value too. Its handler calls this file as follows:
+//! Lowering the configured retention alone leaves an archived topic's messages in place. The request must lower the
+//! recorded retention too. Its handler calls this file as follows:
 //!
 //! - For a change of `reserve.time`: `retention_reduction_of` and `require_delete_right`. The handler then writes the
 //!   topic and its archive table entry itself, and ends with `log_and_reduce_retry_topics`.
@@ -32,7 +25,6 @@ use crate::state::{Change, topic_retention_hours};
 
 use super::Metadata;
 
-/// A reduction of one topic's retention.
 pub(crate) struct RetentionReduction {
     pub(crate) topic: String,
     pub(crate) old_hours: i64,
@@ -57,7 +49,6 @@ impl RetentionReduction {
     }
 }
 
-/// Whether these changes of attributes set or remove `reserve.time`.
 pub(crate) fn changes_retention(changes: &Attributes) -> bool {
     changes
         .keys()
@@ -115,7 +106,6 @@ impl Metadata {
         }
         let tables = self.log.tables();
         let reduction_of = |(topic, entry): (String, FullTopic)| {
-            // Skip system topics.
             self.check_name(&topic).ok()?;
             // `deadLetterReserveTime` lowers even the recorded retention of dead-letter topics without their own
             // `reserve.time`. `fileReservedTime` never lowers a recorded retention.
@@ -152,7 +142,6 @@ impl Metadata {
         {
             return Ok((update()?, PendingChange::NONE));
         }
-        // The write must be fsynced before the request is answered.
         let durability = self.log.capture_durability().with_forced_fsync();
         // Acquire the metadata writer before `update` runs. If that fails, neither the settings nor the archive table
         // change.
@@ -166,7 +155,6 @@ impl Metadata {
         reduction.new_hours < self.log.tables().recorded_retention_hours(&reduction.topic)
     }
 
-    /// The changes that apply the reductions to the archive table.
     pub(crate) fn archive_table_changes(
         &self,
         config: &BrokerConfig,

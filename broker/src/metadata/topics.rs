@@ -1,10 +1,4 @@
 //! Creates, changes and deletes a broker's topics for admin requests.
-//!
-//! Changes are written to the journal, the broker's metadata records in the commit log. Its writer is also the lock on
-//! the metadata. Each operation returns a `PendingChange`, with which the caller waits until the write is durable; it
-//! is fsynced even with `ASYNC_FLUSH`. `registration` then announces the change to the name servers.
-//!
-//! A topic's attributes are its optional key-value settings, such as the retention time `reserve.time`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -41,7 +35,6 @@ impl Metadata {
         Ok(())
     }
 
-    /// Checks names, queue counts and permissions.
     pub(crate) fn check_topics(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         let mut names = HashSet::new();
         for topic in topics {
@@ -57,7 +50,6 @@ impl Metadata {
         Ok(())
     }
 
-    /// Fails if `added` more topics would exceed `maxTopics`.
     pub(crate) fn check_room_for_topics(&self, added: usize) -> Result<(), Refusal> {
         let count = self.topics.len();
         let limit = self.config.get().max_topics;
@@ -95,8 +87,7 @@ impl Metadata {
         }
     }
 
-    /// Creates or updates topics, after validating all of them. Their attributes are edits: `+key` sets and `-key`
-    /// removes.
+    /// Creates or updates topics, after validating all of them.
     pub(crate) fn set_topics(
         &self,
         mut topics: Vec<FullTopic>,
@@ -106,7 +97,7 @@ impl Metadata {
         self.check_topics(&topics)?;
         // Holding the journal writer keeps other requests from changing the attributes between the read and the write.
         let mut writer = self.log.writer()?;
-        // Apply the attribute edits. A shorter retention removes messages, and so needs the right to delete the topic.
+        // A shorter retention removes messages, and so needs the right to delete the topic.
         let mut retention_reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
@@ -202,7 +193,6 @@ impl Metadata {
     }
 }
 
-/// Applies attribute edits to a topic: `+key` sets and `-key` removes.
 pub(crate) fn change_attributes(
     topic: &mut FullTopic,
     changes: &Attributes,

@@ -1,5 +1,5 @@
 //! The table of quotas for each ACL account. Unlike the accounts themselves, quotas hold no secret, so they are stored
-//! in the journal (the metadata changes in the commit log) and slaves copy them.
+//! in the journal and slaves copy them.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,6 @@ impl AccountQuotas {
         }
     }
 
-    /// The changes that rebuild this table, one list for each account. They go into a snapshot: a full copy of the
-    /// broker's metadata in the journal.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.accounts().into_iter().filter_map(|account| {
             let attributes = self.0.read().get(&account)?.clone();

@@ -8,7 +8,6 @@ use super::Corrections;
 /// then disagrees with the local one.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
-/// A trusted current time, with the corrections needed to compute message ages from it.
 pub(crate) struct AgeCalculator {
     pub(crate) now_ms: i64,
     pub(crate) corrections: Corrections,

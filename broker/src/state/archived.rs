@@ -1,15 +1,14 @@
-//! The table of what the archive (object storage or a folder) holds of each topic: *segments*, which are objects with
-//! old messages. The table is persisted in the journal, the broker's replicated log of metadata changes.
+//! The table of what the archive holds of each topic.
 //!
 //! A segment goes through these stages:
 //!
-//! 1. *Listed* in `segments`, once its object is written.
-//! 2. *Expired*: the topic's *low watermark*, the log offset below which messages are hidden, has passed it. It stays
-//!    listed for a grace period, in which lowering the watermark brings its messages back.
-//! 3. *Retired*: moved to `retired`, and no longer read.
+//! 1. Listed in `segments`, once its object is written.
+//! 2. *Expired*: the topic's low watermark has passed it. It stays listed for a grace period, in which lowering the
+//!    watermark brings its messages back.
+//! 3. Retired: moved to `retired`, and no longer read.
 //! 4. Forgotten, once its object is deleted.
 //!
-//! An operator's *purge* raises the watermark too, but must not be undone. So `purged` records how far purges have
+//! An operator's purge raises the watermark too, but must not be undone. So `purged` records how far purges have
 //! reached.
 
 use std::collections::BTreeMap;
@@ -28,7 +27,6 @@ use super::low_watermarks::LowWatermark;
 use super::topic_retention_hours;
 use super::{ArchiveEdit, ArchiveOwner};
 
-/// What the archive has of one topic.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
     /// The topic's retention in the archive; 0 if it is not archived. This value stays in effect if the topic attribute
@@ -41,7 +39,7 @@ pub(crate) struct ArchivedTopic {
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
     /// Messages below this log offset are not uploaded any more.
     pub(crate) skipped_to: i64,
-    /// How many messages are missing from the archive: they were corrupt, were deleted from a full disk before their
+    /// How many messages are missing from the archive: they were damaged, were deleted from a full disk before their
     /// upload, or were in missing segments that an operator gave up.
     pub(crate) lost: i64,
     /// The offsets of the lost messages, which readers skip.
@@ -49,8 +47,7 @@ pub(crate) struct ArchivedTopic {
     /// Segments whose objects are to be deleted, by upload id. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
     /// The limit of purged messages, below which the low watermark cannot be lowered. `None` if the limit is unknown,
-    /// so that the watermark cannot be lowered at all: release 0.1.3 (build `f8771ab`) does not distinguish purges from
-    /// expiry.
+    /// so that the watermark cannot be lowered at all: release 0.1.3 does not distinguish purges from expiry.
     pub(crate) purged: Option<LowWatermark>,
     /// The range of the log in which a restore has dropped the topic's messages from the queues, because the archive
     /// has them.
@@ -73,12 +70,10 @@ impl ArchivedTopic {
         (self.lost - self.losses.ranges().map(|range| range.count()).sum::<i64>()).max(0)
     }
 
-    /// Whether the segment is listed or retired.
     pub(crate) fn has(&self, segment: &Segment) -> bool {
         self.retired.contains_key(&segment.upload_id) || self.segments.contains(segment)
     }
 
-    /// Whether the topic is archived, or still has segments.
     pub(crate) fn is_in_use(&self) -> bool {
         self.hours > 0 || !self.segments.is_empty()
     }
@@ -147,7 +142,6 @@ impl ArchivedTopic {
         }
     }
 
-    /// Moves segments from the readable list to those whose objects await deletion.
     fn retire(&mut self, retired: &[Segment]) {
         self.retired
             .extend(retired.iter().map(|segment| (segment.upload_id, *segment)));
@@ -195,7 +189,7 @@ struct Content {
 }
 
 impl ArchiveTable {
-    /// Calls the closure with the topic's entry, if it has one. The closure must take no lock.
+    /// The closure must take no lock.
     pub(crate) fn with_entry<R>(
         &self,
         topic: &str,
@@ -209,7 +203,6 @@ impl ArchiveTable {
             .unwrap_or_default()
     }
 
-    /// The topics that have an entry, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
         self.0.read().topics.keys().cloned().collect()
     }
@@ -249,7 +242,7 @@ impl ArchiveTable {
         });
     }
 
-    /// Edits a topic's entry, creating it if necessary, and removes an entry that ends up empty.
+    /// Creates the entry if necessary, and removes it if it ends up empty.
     fn change(&self, topic: &str, change: impl FnOnce(&mut ArchivedTopic)) {
         let Content {
             topics, revision, ..
@@ -265,7 +258,6 @@ impl ArchiveTable {
         }
     }
 
-    /// The changes that rebuild this table, for a journal snapshot. Each topic is read when the iterator reaches it.
     pub(crate) fn snapshot_items(&self, max_queues: usize) -> impl Iterator<Item = Vec<Change>> {
         let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
         let topics = self.topics().into_iter().map(move |topic| {

@@ -1,9 +1,6 @@
-//! The local copy of the *catalog*, the cluster-wide settings that the name servers keep. Each broker *set* (a master
-//! and its slaves) has one, which the master replicates through the commit log. It omits the ACL users, because
-//! passwords must stay out of that log.
+//! The local copy of the catalog. It omits the ACL users, because passwords must stay out of the commit log.
 //!
-//! Catalog entries describe, among other things, the sets, the topics and *broker keys* (broker configuration
-//! settings). A topic is *paused*, and refuses sends, during a step of resizing its queues.
+//! A topic is *paused*, and refuses sends, during a step of resizing its queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +40,7 @@ impl CopyContent {
         self.entries.insert(entry.key.clone(), entry);
     }
 
-    /// Updates the decoded caches for one key. `value` is `None` if the key is removed.
+    /// `value` is `None` if the key is removed.
     fn update_caches(&mut self, key: &str, value: Option<&Opaque>) {
         match Kind::split(key) {
             Some((Kind::Set, name)) => match value.and_then(|value| SetEntry::decode(value).ok()) {
@@ -85,7 +82,6 @@ impl CatalogCopy {
         self.content.read().entries.get(key).cloned()
     }
 
-    /// Whether the entry stored under `key` equals `entry`. `None` matches a missing key.
     pub(crate) fn entry_equals(&self, key: &str, entry: Option<&Entry>) -> bool {
         self.content.read().entries.get(key) == entry
     }
@@ -124,7 +120,6 @@ impl CatalogCopy {
         self.may_refuse_sends.load(Ordering::Acquire)
     }
 
-    /// Whether a resize has paused the sends to a topic.
     pub(crate) fn is_paused(&self, topic: &str) -> bool {
         self.content.read().paused_topics.contains_key(topic)
     }
@@ -167,7 +162,6 @@ impl CatalogCopy {
         self.is_fenced.store(is_fenced, Ordering::Release);
     }
 
-    /// The changes that rebuild this copy, for a snapshot of the broker's metadata.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = std::iter::once_with(|| self.version())
             .flatten()

@@ -50,7 +50,6 @@ impl DelayQueue {
         }
     }
 
-    /// Replaces all offsets, with those of a file or of another table.
     pub(crate) fn replace(&self, table: DelayOffsetWrapper) {
         *self.offsets.lock() = table.offset_table;
     }
@@ -76,14 +75,12 @@ impl DelayQueue {
         self.offsets.lock().get(&level).copied()
     }
 
-    /// Raises a level's offset to at least `next`.
     pub(crate) fn raise(&self, level: i32, next: i64) {
         let mut offsets = self.offsets.lock();
         let known = offsets.entry(level).or_insert(next);
         *known = next.max(*known);
     }
 
-    /// The number of calls of `arrived` since the broker started.
     pub(crate) fn arrivals(&self) -> u64 {
         self.arrivals.load(Ordering::Acquire)
     }

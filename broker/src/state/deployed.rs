@@ -1,6 +1,4 @@
-//! The table of deployed message filters, which filter servers run for the broker. A *module* is the WebAssembly code
-//! of one version of a filter; an *attachment* binds a module or an SQL expression to a consumer group and topic. The
-//! table is changed only by applying records of the journal, the broker's replicated log of metadata changes.
+//! The table of deployed filters and their attachments.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,7 +18,6 @@ use super::mismatches::Mismatches;
 /// Maximum number of failures, and of log lines, that are kept for an attachment.
 const MAX_NOTES: usize = 20;
 
-/// An attachment with its module and runtime state.
 #[derive(Debug)]
 pub(crate) struct ActiveAttachment {
     pub(crate) attachment: FilterAttachment,
@@ -29,7 +26,6 @@ pub(crate) struct ActiveAttachment {
     pub(crate) module: Bytes,
     /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
     pub(crate) stats: Mutex<AttachedFilter>,
-    /// Counts the messages that lack a property of the expression, or have it with the wrong type.
     pub(crate) mismatches: Mutex<Mismatches>,
     /// Messages read for each message that the filter kept, in its last batch. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
@@ -41,7 +37,7 @@ pub(crate) struct ActiveAttachment {
 
 impl ActiveAttachment {
     /// Whether the module is missing, so that the group cannot consume. Either it has not been copied from another
-    /// master yet, or its journal record is corrupt.
+    /// master yet, or its journal record is damaged.
     pub(crate) fn lacks_module(&self) -> bool {
         self.module.is_empty() && self.attachment.expression().is_none()
     }
@@ -73,13 +69,11 @@ pub(crate) fn push_filter_note(notes: &mut Vec<FilterNote>, text: &str, now_ms: 
 struct Content {
     /// Each version with its module, by filter name and version number.
     versions: BTreeMap<(String, i32), (FilterVersion, Bytes)>,
-    /// By group and topic.
     attached: BTreeMap<String, BTreeMap<String, Arc<ActiveAttachment>>>,
     /// The bytes received so far of the module that is being deployed.
     pending_module: Vec<u8>,
 }
 
-/// All deployed filter versions and their attachments.
 #[derive(Debug, Default)]
 pub(crate) struct DeployedFilterTable {
     content: RwLock<Content>,
@@ -112,7 +106,7 @@ impl DeployedFilterTable {
             .retain(|attached| attached.lacks_module() && attached.attachment.hash == version.hash);
         self.change(|content| {
             let module = std::mem::take(&mut content.pending_module).into_boxed_slice();
-            // Discard an incomplete module. A part is missing if its record is corrupt, which the journal reports.
+            // Discard an incomplete module. A part is missing if its record is damaged, which the journal reports.
             if module.len() as i64 == version.size {
                 let key = (version.name.clone(), version.version);
                 content.versions.insert(key, (version, module.into()));
@@ -168,7 +162,6 @@ impl DeployedFilterTable {
         drop(old);
     }
 
-    /// Whether the group has an attachment for any topic.
     pub(crate) fn has_attachment_for(&self, group: &str) -> bool {
         self.has_attachments.load(Ordering::SeqCst)
             && self.content.read().attached.contains_key(group)
@@ -196,7 +189,6 @@ impl DeployedFilterTable {
             .cloned()
     }
 
-    /// The module of any version with this hash.
     pub(crate) fn module(&self, hash: &str) -> Option<Bytes> {
         let content = self.content.read();
         let (_, module) = content
@@ -215,7 +207,6 @@ impl DeployedFilterTable {
             .collect()
     }
 
-    /// The versions and the attachments with their stats, as the body of an admin response.
     pub(crate) fn to_body(&self) -> DeployedFilters {
         let with_stats = |active: Arc<ActiveAttachment>| {
             let mut stats = active.stats.lock().clone();
@@ -241,7 +232,6 @@ impl DeployedFilterTable {
     }
 }
 
-/// The changes that deploy a version, in parts of at most `max_part_len` bytes.
 pub(crate) fn module_changes(
     version: FilterVersion,
     module: Bytes,

@@ -1,11 +1,9 @@
-//! The table of dropped topics. A consumer group has *dropped* a topic if it still has committed offsets there, but its
-//! consumers have stopped subscribing to it. The table is persisted in the journal (the metadata changes in the commit
-//! log).
+//! The table of dropped topics.
 
 use super::nested_map::NestedMap;
 use super::{Change, DroppedTopic};
 
-/// The entries, with the group as the outer key and the topic as the inner key.
+/// By group and topic.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
@@ -24,7 +22,6 @@ impl DroppedTopics {
         }
     }
 
-    /// Removes the group's entry for `topic`, or all of its entries if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }
@@ -33,7 +30,6 @@ impl DroppedTopics {
         self.0.remove_inner(topic);
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()

@@ -1,8 +1,7 @@
 //! The set of transactions that have ended, so that none is committed or rolled back twice.
 //!
-//! A transaction starts with a half (prepared) message. The broker may append copies of that message while the
-//! transaction is open, so a transaction is identified by the queue offset of its *first* half message. The set is
-//! stored as ranges of those offsets.
+//! The broker may append copies of a half message while the transaction is open, so a transaction is identified by the
+//! queue offset of its *first* half message. The set is stored as ranges of those offsets.
 
 use std::ops::Range;
 
@@ -14,7 +13,6 @@ use super::ranges::Ranges;
 /// transactions share a range; only an open or abandoned transaction separates two ranges.
 const MAX_OLD_RANGES: usize = 1 << 16;
 
-/// The transactions that have ended, by the queue offset of their first half message.
 #[derive(Debug, Default)]
 pub(crate) struct EndedTransactions(Mutex<Ranges>);
 
@@ -55,7 +53,6 @@ impl EndedTransactions {
         self.0.lock().ranges()
     }
 
-    /// Swaps the contents of the two sets. No other thread may be using `other`.
     pub(crate) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

@@ -1,11 +1,5 @@
-//! The table that decides when each part of the commit log expires. It holds two things:
-//!
-//! - *Retention periods*: the retention time that was configured when each part was written.
-//! - *Clock corrections*: ranges of the log that were written while the clock was behind, and so are younger than their
-//!   timestamps say.
-//!
-//! Masters record both in the journal (the replicated metadata records in the commit log), so that no message expires
-//! early after a failover or a restore.
+//! The table of retention periods and corrections, which decide when each part of the commit log expires. Masters
+//! record them, so that no message expires early after a failover or a restore.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +38,6 @@ impl ExpiryTable {
         }
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
     pub(super) fn changes(&self) -> Vec<Change> {
         let periods = Some(self.retention_periods()).filter(|periods| !periods.is_empty());
         self.corrections()

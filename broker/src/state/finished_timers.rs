@@ -1,6 +1,6 @@
-//! A compressed bitmap of the timers (messages scheduled for a given time) that are done: delivered, recalled, or
-//! replaced by a copy at the end of the commit log. All other timers are "waiting". A timer is identified by its offset
-//! in the timer queue, and offsets are grouped in blocks of 128.
+//! A compressed bitmap of the timers that are done: delivered, recalled, or replaced by a copy at the end of the commit
+//! log. All other timers are "waiting". A timer is identified by its offset in the timer queue, and offsets are grouped
+//! in blocks of 128.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -73,7 +73,6 @@ impl FinishedTimers {
         self.waiting_bits(offset / TIMERS_PER_BLOCK, &(offset..offset + 1)) == 0
     }
 
-    /// The first offset from `from` on that is not done.
     pub(crate) fn first_waiting(&self, mut from: i64) -> i64 {
         let done = self.0.lock();
         loop {
@@ -87,7 +86,6 @@ impl FinishedTimers {
         }
     }
 
-    /// How many of these offsets are not done.
     pub(crate) fn count_waiting(&self, offsets: &Range<i64>) -> i64 {
         let done = self.0.lock();
         let full = done.full.ranges().into_iter();
@@ -117,7 +115,6 @@ impl FinishedTimers {
         self.end() == 0
     }
 
-    /// The changes that rebuild this table, for the metadata journal.
     pub(crate) fn changes(&self) -> Vec<Change> {
         let done = self.0.lock();
         let full = done
@@ -134,7 +131,6 @@ impl FinishedTimers {
             .collect()
     }
 
-    /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

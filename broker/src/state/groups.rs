@@ -1,6 +1,4 @@
-//! The broker's table of consumer group configurations. Implementing `Item` lets the generic `Table` store them. Each
-//! entry has a `base`, the settings of RocketMQ 4.x, and *extras*, the settings that RocketMQ 5.x adds, such as
-//! attributes.
+//! The table of consumer groups.
 
 use std::sync::Arc;
 
@@ -36,12 +34,10 @@ impl Item for SubscriptionGroupConfig {
     }
 
     fn remove_unsupported(extras: &mut GroupExtras) -> Vec<AttributeError> {
-        // Attributes are validated by the kind of their owner, here a group.
         Owner::Group.remove_unsupported(&mut extras.attributes)
     }
 }
 
-/// All consumer groups of the broker.
 pub(crate) type GroupTable = Table<SubscriptionGroupConfig>;
 
 impl GroupTable {

@@ -1,8 +1,6 @@
-//! The broker's table of in-flight (pending) messages: those that consumer groups have received by POP consumption and
-//! not yet acknowledged. It also holds each group's consume mode, pull or POP, for RocketMQ consumers.
+//! The table of pending messages. It also holds each group's consume mode, pull or POP, for RocketMQ consumers.
 //!
-//! The table changes only by applying records of the journal, the broker's log of metadata changes. A record (`Change`)
-//! carries `Step`s, each an idempotent update of one queue's in-flight state, paired with the queue id.
+//! Each `Step` is an idempotent update of one queue's state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +14,6 @@ use super::Step;
 use super::in_flight_queue::InFlightQueue;
 use super::offsets::OffsetTable;
 
-/// The in-flight state of one group in one topic.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTopic {
     pub(crate) queues: BTreeMap<i32, InFlightQueue>,
@@ -65,7 +62,6 @@ impl PendingCounts {
     }
 }
 
-/// The in-flight messages and consume modes of all groups.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable(RwLock<TableContent, { rank::TABLE }>);
 
@@ -130,7 +126,6 @@ impl InFlightTable {
         self.0.read().modes.get(group)?.get(topic).copied()
     }
 
-    /// A group's modes by topic.
     pub(crate) fn modes_of(&self, group: &str) -> BTreeMap<String, ConsumeMode> {
         let content = self.0.read();
         let modes = content.modes.get(group).into_iter().flatten();
@@ -178,8 +173,7 @@ impl InFlightTable {
         )
     }
 
-    /// The changes that rebuild this table for a journal snapshot, each with at most `max_steps` steps. An entry is
-    /// read when the iterator reaches it.
+    /// Each change has at most `max_steps` steps.
     pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
         let entries = group_topic_pairs(&content.entries)
@@ -216,8 +210,6 @@ fn group_topic_pairs<T>(all: &ByGroupAndTopic<T>) -> Vec<(Arc<str>, Arc<str>)> {
     names.collect()
 }
 
-/// Removes the entries that match `group` and `topic`, where `None` matches all. Calls `on_removed` with the group and
-/// value of each.
 fn remove_matching<T>(
     all: &mut ByGroupAndTopic<T>,
     group: Option<&str>,
@@ -250,7 +242,6 @@ fn remove_matching<T>(
     }
 }
 
-/// The journal changes for these steps, each with at most `max_steps` of them.
 pub(crate) fn step_changes(
     (group, topic): (&Arc<str>, &Arc<str>),
     mut steps: impl Iterator<Item = (i32, Step)>,

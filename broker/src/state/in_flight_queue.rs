@@ -1,17 +1,12 @@
-//! The state of one consumer group in one queue under POP consumption, where the broker hides each delivered message
-//! for an invisibility time and redelivers it unless it is acknowledged.
+//! The state of one receiving group in one queue.
 //!
-//! The *cursor* is the first offset that has not been read yet. Below it, a message is either *pending* (it awaits an
-//! acknowledgement or a delivery) or *ended* (it will not be delivered again). Pending messages are stored as *runs* of
-//! consecutive offsets, and every change is a `Step`. In ordered consumption, only the first pending message of each
-//! message group (ordering key) may be delivered.
+//! In ordered consumption, only the first pending message of each message group (ordering key) may be delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::{PendingRun, Step};
 
-/// What a receipt handle stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiptStatus {
     /// The last delivery of a pending message.
@@ -69,7 +64,6 @@ impl InFlightQueue {
         self.runs.iter().map(|(start, run)| (*start, *run))
     }
 
-    /// The pending offsets below `end`, with their runs.
     pub(crate) fn pending_below(&self, end: i64) -> impl Iterator<Item = (Range<i64>, PendingRun)> {
         self.runs
             .range(..end)
@@ -81,7 +75,6 @@ impl InFlightQueue {
         self.due_within(i64::MIN..now_ms)
     }
 
-    /// The deliverable runs whose due time lies in `times`.
     pub(crate) fn due_within(&self, times: Range<i64>) -> impl Iterator<Item = (i64, PendingRun)> {
         let due = self
             .due
@@ -96,7 +89,6 @@ impl InFlightQueue {
         Some(due_ms.saturating_add(1))
     }
 
-    /// Whether a message of this message group is pending.
     pub(crate) fn has_pending_in_group(&self, group_hash: u32) -> bool {
         self.by_message_group
             .range((group_hash, i64::MIN)..=(group_hash, i64::MAX))
@@ -104,7 +96,6 @@ impl InFlightQueue {
             .is_some()
     }
 
-    /// The run that begins at this offset.
     pub(crate) fn run_from(&self, start: i64) -> Option<PendingRun> {
         self.runs.get(&start).copied()
     }
@@ -165,7 +156,6 @@ impl InFlightQueue {
         }
     }
 
-    /// The steps that rebuild this queue.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Step> {
         let runs = self.runs().map(|(start, run)| Step::AddPending(start, run));
         [Step::Reset(self.cursor)].into_iter().chain(runs)
@@ -174,7 +164,6 @@ impl InFlightQueue {
     /// Removes the pending messages among these offsets, and returns them.
     fn remove_range(&mut self, offsets: Range<i64>) -> Vec<(i64, PendingRun)> {
         let mut removed = Vec::new();
-        // Remove each overlapping run, from the last to the first, and reinsert its parts outside `offsets`.
         while let Some((&start, &run)) = self.runs.range(..offsets.end).next_back() {
             let end = start + i64::from(run.len);
             if end <= offsets.start || offsets.is_empty() {
@@ -264,7 +253,6 @@ impl Steps {
             (Some(Step::End(last)), Step::End(next)) if last.end == next.start => {
                 last.end = next.end
             }
-            // Merge adjacent unordered runs that differ only in their length.
             (Some(Step::AddPending(start, last)), Step::AddPending(at, next))
                 if *start + i64::from(last.len) == *at
                     && last.group_hash == 0

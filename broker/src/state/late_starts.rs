@@ -1,7 +1,5 @@
-//! The table of late starts. A consumer group that has no offsets at this broker is treated as new, and may start
-//! reading a topic after its first message: a "late start". That is wrong if the group was already reading the topic at
-//! another broker set (a master and its slaves), because it then skips messages. The table remembers each late start,
-//! so that `consume/positions/new_sets.rs` can rewind the group if that turns out to be the case.
+//! The table of late starts. A late start is wrong if the group was already reading the topic at another set, because
+//! it then skips messages. `consume/positions/new_sets.rs` rewinds the group if that turns out to be the case.
 
 use super::nested_map::NestedMap;
 use super::{Change, LateStart};
@@ -32,7 +30,6 @@ impl LateStarts {
         }
     }
 
-    /// Forgets a group's start in one topic, or in all.
     pub(crate) fn remove(&self, group: &str, topic: Option<&str>) {
         match topic {
             Some(topic) => self.0.remove(topic, group),
@@ -44,8 +41,6 @@ impl LateStarts {
         self.0.remove_outer(topic);
     }
 
-    /// The changes that rebuild this table, in batches. The broker writes them to its log when it persists a snapshot
-    /// of its metadata.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()

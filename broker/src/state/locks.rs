@@ -1,8 +1,8 @@
 //! The table of queue locks, with which an ordered consumer gets exclusive use of a queue within its group. A lock
 //! expires unless its holder renews it.
 //!
-//! Taking or releasing a lock is written to the journal (the broker's replicated metadata log), but a renewal happens
-//! only in memory. So a lock request has three steps:
+//! Taking or releasing a lock is written to the journal, but a renewal happens only in memory. So a lock request has
+//! three steps:
 //!
 //! 1. `lockable_by` finds the queues that the client may newly lock.
 //! 2. The caller writes those locks to the journal, which applies them with `set`.
@@ -112,7 +112,6 @@ impl QueueLocks {
         lock.is_some_and(|lock| lock.client_id == client_id)
     }
 
-    /// Locks a queue for `holder`, or unlocks it if that is `None`.
     pub(crate) fn set(
         &self,
         group: String,
@@ -141,7 +140,6 @@ impl QueueLocks {
         }
     }
 
-    /// Group and queue of the locks that have expired.
     pub(crate) fn expired(&self, now_ms: i64) -> Vec<(String, MessageQueue)> {
         let expired = self
             .snapshot()
@@ -150,14 +148,13 @@ impl QueueLocks {
         expired.map(|(group, queue, _)| (group, queue)).collect()
     }
 
-    /// Swaps the content with `other`. This is not atomic, so no other thread may be using `other`.
+    /// The swap is not atomic.
     pub(crate) fn swap(&self, other: &Self) {
         self.groups.swap(&other.groups);
         let previous_count = self.count.swap(other.count(), Ordering::Relaxed);
         other.count.store(previous_count, Ordering::Relaxed);
     }
 
-    /// The groups that have locks.
     pub(crate) fn groups(&self) -> Vec<String> {
         self.groups.lock().keys().cloned().collect()
     }

@@ -1,14 +1,10 @@
-//! The table of the topics' low watermarks. A low watermark is a commit log offset (`below`) with the matching first
-//! offset of each queue. The topic's messages below it are hidden from every reader, because they have expired or were
-//! purged.
-//!
-//! The table is updated by `Change`s from the journal, the broker's replicated log of metadata changes.
+//! The table of the topics' low watermarks. Each is a commit log offset (`below`) with the matching first offset of
+//! each queue.
 
 pub(crate) use minimq_archive::LowWatermark;
 
 use crate::base::{HashMap, RwLock, rank};
 
-/// The low watermarks of the topics that have one.
 #[derive(Debug, Default)]
 pub(crate) struct LowWatermarks(RwLock<Content, { rank::QUEUE_START }>);
 
@@ -52,7 +48,6 @@ impl LowWatermarks {
         self.0.read().topics.get(topic).cloned()
     }
 
-    /// The topics that have a low watermark, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
         let mut topics: Vec<String> = self.0.read().topics.keys().cloned().collect();
         topics.sort_unstable();
@@ -90,7 +85,6 @@ impl LowWatermarks {
         }
     }
 
-    /// Exchanges the contents of the two tables. No other thread may be using `other`.
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

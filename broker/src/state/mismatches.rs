@@ -1,9 +1,6 @@
 //! Counts *mismatches*: cases in which a consumer group's filter expression refers to a property that a message lacks,
-//! or to a value of the wrong type. Filter servers (the processes that evaluate filters) report them for each batch.
-//! This file sums up the reports and derives a warning for operators.
-//!
-//! A `MismatchReport` has the number of evaluated messages (`checked`), the number with a wrong type (`mistyped`), and
-//! a count for each kind of mismatch (`kinds`, most frequent first).
+//! or to a value of the wrong type. Filter servers report them for each batch. This file sums up the reports and
+//! derives a warning for operators.
 
 use minimq_protocol::internal::sql::MismatchReport;
 

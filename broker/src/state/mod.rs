@@ -1,17 +1,9 @@
-//! The broker's in-memory metadata tables (`tables`). A `Change`, which the crate `minimq_journal` defines, is
-//! persisted in the journal, and then applied here. Nothing in this module writes to the log.
+//! The tables. A `Change`, which the crate `minimq_journal` defines, is persisted in the journal, and then applied
+//! here. Nothing in this module writes to the log.
 //!
-//! - Settings: `topics`, `groups`, `account_quotas`, and `catalog_copy` (the cluster-wide settings).
-//! - Consumers: `offsets`, `locks`, `in_flight` and `in_flight_queue` (unacknowledged POP messages), `dropped_topics`
-//!   (topics that a group no longer subscribes to), `late_starts` (groups that began after a topic's first
-//!   message), `seeks` (that consumers have yet to follow), `skips` (the messages that a group has jumped over),
-//!   and `forks` (where the log has lost its end).
-//! - Deferred delivery: `delay`, `finished_timers`, and `ended` (finished transactions).
-//! - Retention: `retention_hours`, `expiry_terms` (when each part of the log expires), `low_watermarks`, and
-//!   `ages` (which allows for timestamps from a wrong clock).
-//! - Tiered storage: `archived`.
-//! - Server-side filters: `deployed`, and `mismatches` (messages with missing or wrongly typed properties).
-//! - Generic containers: `table`, `nested_map` and `ranges`.
+//! Most tables have two methods in common. `snapshot_items` (or `changes`) yields the changes that rebuild the table,
+//! and `Tables::snapshot` says why it reads lazily. `swap` exchanges the content with that of a table which no other
+//! thread may be using.
 
 mod account_quotas;
 mod ages;

@@ -39,9 +39,8 @@ impl<V: Clone> NestedMap<V> {
 
     /// Yields one batch of values for each outer name.
     ///
-    /// The broker writes these batches to its log as a metadata snapshot, and may log other changes between two
-    /// batches. A batch that was read in advance could undo such a change on replay, so each is read only when the
-    /// iterator reaches it.
+    /// Other changes may be written between two batches of a snapshot. A batch that was read in advance could undo such
+    /// a change on replay, so each is read only when the iterator reaches it.
     pub(super) fn batches(&self) -> impl Iterator<Item = Vec<V>> {
         let names = Vec::from_iter(self.0.read().keys().cloned());
         names.into_iter().map(|outer| self.values_of(&outer))
@@ -79,7 +78,6 @@ impl<V: Clone> NestedMap<V> {
         }
     }
 
-    /// Removes one value of an outer name, or all of its values if `inner` is `None`.
     pub(super) fn remove_one_or_all(&self, outer: &str, inner: Option<&str>) {
         match inner {
             Some(inner) => self.remove(outer, inner),
@@ -91,7 +89,6 @@ impl<V: Clone> NestedMap<V> {
         self.0.write().remove(outer);
     }
 
-    /// Removes this inner name under every outer name.
     pub(super) fn remove_inner(&self, inner: &str) {
         self.0.write().retain(|_, values| {
             values.remove(inner);
@@ -99,7 +96,6 @@ impl<V: Clone> NestedMap<V> {
         });
     }
 
-    /// Exchanges the contents of the two maps.
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

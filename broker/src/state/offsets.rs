@@ -1,5 +1,5 @@
-//! The table of consumer offsets: group → topic → queue → offset. A commit changes the table at once; the journal (the
-//! metadata records in the commit log) persists the changed offsets soon after.
+//! The table of consumer offsets: group → topic → queue → offset. A commit changes the table at once; the journal
+//! persists the changed offsets soon after.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use crate::base::{HashMap, Mutex, RwLock};
 
 /// Between topic and group in the keys of `consumerOffset.json`.
 const SEPARATOR: char = '@';
-/// Minimum interval between log entries about offset commits that the broker has refused, ms.
 const REFUSAL_LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Offsets by queue id.
@@ -44,7 +43,6 @@ struct Content {
     unwritten: Offsets,
 }
 
-/// Offsets by group, topic and queue.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     groups: HashMap<Arc<str>, HashMap<String, QueueOffsets>>,
@@ -160,7 +158,6 @@ impl OffsetTable {
         change(&mut content)
     }
 
-    /// A number that rises with every change.
     pub(crate) fn change_count(&self) -> i64 {
         self.change_count.load(Ordering::Relaxed)
     }
@@ -235,7 +232,6 @@ impl OffsetTable {
         });
     }
 
-    /// Forgets a group's offsets of one topic, or of all.
     pub(crate) fn remove(&self, group: &str, topic: Option<&str>) {
         self.change(|content| {
             content.all.remove(group, topic);
@@ -244,7 +240,6 @@ impl OffsetTable {
         self.slave_commits.lock().offsets.remove(group, topic);
     }
 
-    /// Forgets all groups' offsets of a topic.
     pub(crate) fn remove_topic(&self, topic: &str) {
         self.change(|content| {
             content.all.remove_topic(topic);
@@ -306,7 +301,6 @@ impl OffsetTable {
         self.content.read().all.get(group, topic).map(read)
     }
 
-    /// Whether a group has an offset in any queue of a topic.
     pub(crate) fn has_offsets(&self, group: &str, topic: &str) -> bool {
         self.content
             .read()
@@ -365,7 +359,6 @@ impl OffsetTable {
     /// the number of corrections.
     pub(crate) fn correct(&self, corrected: impl Fn(&str, i32, i64) -> Option<i64>) -> usize {
         let mut count = 0;
-        // This reserved group stores ranges of handled dead letters, not queue offsets.
         let is_offset = |group: &str| group != HANDLED_GROUP;
         for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
             for (queue_id, offset) in queues {

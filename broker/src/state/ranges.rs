@@ -26,7 +26,6 @@ impl Ranges {
         self.end_of(number).is_some()
     }
 
-    /// Adds a range, merging it with all ranges that it overlaps or adjoins.
     pub(crate) fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
         while let Some((&from, &to)) = self
             .0

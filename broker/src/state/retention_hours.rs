@@ -1,9 +1,4 @@
-//! Computes how many hours a topic's messages are kept. The *effective* retention is the longer of two values:
-//!
-//! - The *configured* retention: the topic's `reserve.time` attribute, or else a default from the broker's settings
-//!   (`deadLetterReserveTime` for dead-letter topics, `fileReservedTime` in general). A retry topic can inherit a
-//!   longer default from the topics that its consumer group reads.
-//! - The *recorded* retention, which the broker's metadata stores for each topic in the archive (tiered storage).
+//! Computes how many hours a topic's messages are kept.
 //!
 //! Settings can differ between replicas and between restarts, so they must not shorten the recorded retention. Only an
 //! admin request can do that.
@@ -44,7 +39,6 @@ impl Tables {
         })
     }
 
-    /// The retention in effect: the longer of the configured and the recorded retention.
     pub(crate) fn effective_retention_hours(&self, config: &BrokerConfig, topic: &str) -> i64 {
         let configured = self
             .topics

@@ -1,5 +1,4 @@
-//! The table of pending seeks: the queues in which an operator has moved a consumer group, and whose consumers have yet
-//! to follow. The target of such a seek is the group's stored offset.
+//! The table of pending seeks. The target of a seek is the group's stored offset.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use super::{Change, Seek};
 /// The most queue ids in one change, so that it fits into the smallest log file.
 const IDS_PER_CHANGE: usize = 64;
 
-/// The entries, with the group as the outer key and the topic as the inner key.
+/// By group and topic.
 #[derive(Debug, Default)]
 pub(crate) struct Seeks(NestedMap<Seek>);
 
@@ -36,7 +35,6 @@ impl Seeks {
         }
     }
 
-    /// Removes the group's seeks in `topic`, or all of its seeks if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }
@@ -45,7 +43,6 @@ impl Seeks {
         self.0.remove_inner(topic);
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()

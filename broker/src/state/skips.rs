@@ -52,7 +52,6 @@ impl Skips {
         });
     }
 
-    /// Removes the group's skips in `topic`, or all of its skips if `topic` is `None`.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }
@@ -61,7 +60,6 @@ impl Skips {
         self.0.remove_inner(topic);
     }
 
-    /// The changes that rebuild this table, for a journal snapshot.
     pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let changes_of = |skips: &TopicSkips| {
             let jumps = skips.queues.iter().flat_map(|(&queue_id, skipped)| {

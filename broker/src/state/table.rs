@@ -1,6 +1,5 @@
 //! A versioned in-memory table of named items, used for the broker's topics and for its consumer groups. Each entry has
-//! an item, with the settings of RocketMQ 4.x, and its *extras*, the settings that 5.x adds. Changes reach the table
-//! only through the journal (the metadata records in the commit log).
+//! an item, with the settings of RocketMQ 4.x, and its *extras*, the settings that 5.x adds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -29,9 +28,7 @@ pub trait Item: Clone + Debug + Send + Sync + 'static {
     fn remove_unsupported(extras: &mut Self::Extras) -> Vec<AttributeError>;
 }
 
-/// An item with its extras.
 pub(crate) type Entry<V> = Extended<V, <V as Item>::Extras>;
-/// Entries by name.
 pub(crate) type Entries<V> = BTreeMap<String, Entry<V>>;
 
 /// The table. Readers get immutable items, which later changes do not affect.
@@ -98,12 +95,10 @@ impl<V: Item> Table<V> {
         Some(self.0.read().items.get(name)?.base.clone())
     }
 
-    /// An item with its extras.
     pub(crate) fn entry(&self, name: &str) -> Option<Entry<V>> {
         self.0.read().items.get(name).cloned()
     }
 
-    /// The sorted names of the items whose extras satisfy `predicate`.
     pub(crate) fn names_by_extras(&self, predicate: impl Fn(&V::Extras) -> bool) -> Vec<String> {
         let mut names = self.names_where(|entry| predicate(&entry.extras));
         names.sort();
@@ -160,7 +155,6 @@ impl<V: Item> Table<V> {
         )
     }
 
-    /// The table's version, and all entries sorted by name.
     pub(crate) fn entries(&self) -> (DataVersion, Entries<V>) {
         let (version, items) = {
             let table = self.0.read();
@@ -202,7 +196,6 @@ impl<V: Item> Table<V> {
         (version, items.into_iter().map(named).collect())
     }
 
-    /// Adds or replaces an item.
     pub(crate) fn set(&self, version: DataVersion, item: Entry<V>) {
         let mut table = self.0.write();
         table.version = version;
@@ -221,7 +214,6 @@ impl<V: Item> Table<V> {
         self.0.write().version = version;
     }
 
-    /// Replaces the whole content, with that of a file or of another broker's table.
     pub(crate) fn replace(&self, version: DataVersion, items: Entries<V>) {
         self.swap(&Self(RwLock::new(Content {
             items: items.into_iter().collect(),
@@ -230,7 +222,6 @@ impl<V: Item> Table<V> {
         })));
     }
 
-    /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
         let mut content = std::mem::take(&mut *other.0.write());
         let mut table = self.0.write();

@@ -1,5 +1,4 @@
-//! All metadata tables of a broker. They are built from the journal, the sequence of `Change`s in the commit log. This
-//! file applies each change to its tables, and turns the tables back into changes for a snapshot.
+//! All tables of a broker: applies each change to its tables, and turns the tables back into changes for a snapshot.
 
 use std::sync::Arc;
 
@@ -32,31 +31,24 @@ use super::topics::TopicTable;
 /// The tables. Services read them, and change them through the journal.
 #[derive(Debug)]
 pub(crate) struct Tables {
-    /// The local copy of the catalog, the cluster-wide settings on the name servers.
     pub(crate) catalog: Arc<CatalogCopy>,
     pub(crate) topics: Arc<TopicTable>,
-    /// For each topic, the offsets below which its messages are purged or expired.
     pub(crate) low_watermarks: Arc<LowWatermarks>,
     pub(crate) expiry: Arc<ExpiryTable>,
     pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) groups: Arc<GroupTable>,
     pub(crate) account_quotas: AccountQuotas,
     pub(crate) offsets: Arc<OffsetTable>,
-    /// Groups that started reading a topic after its first message.
     pub(crate) late_starts: LateStarts,
-    /// Topics for which a group has offsets although it no longer subscribes to them.
     pub(crate) dropped_topics: DroppedTopics,
     pub(crate) seeks: Seeks,
     pub(crate) skips: Skips,
     pub(crate) forks: Forks,
     pub(crate) locks: Arc<QueueLocks>,
-    /// How far each delay level has been delivered.
     pub(crate) delay: Arc<DelayQueue>,
     pub(crate) ended_transactions: EndedTransactions,
     pub(crate) timers: FinishedTimers,
-    /// The filter modules that operators have deployed, and their attachments to groups.
     pub(crate) deployed: Arc<DeployedFilterTable>,
-    /// The state of POP consumers: unacknowledged messages, and each group's consume mode (pull or POP).
     pub(crate) in_flight: InFlightTable,
     /// The consumers' SQL filters. Unlike the other tables, this one is also changed outside the journal: each broker
     /// registers and removes filters itself, since it computes its own filter bitmaps. So loading a snapshot adds
@@ -301,7 +293,6 @@ impl Tables {
         })
     }
 
-    /// Whether the group consumes any queue of the topic by POP.
     pub(crate) fn consumes_by_pop(&self, group: &str, topic: &str) -> bool {
         let ids = self.in_flight.with_topic(group, topic, |entry| {
             entry.queues.keys().copied().collect::<Vec<_>>()
@@ -340,16 +331,15 @@ impl Tables {
 
     /// Replaces the consumer offsets with those from a file, or from a master that keeps no journal.
     ///
-    /// Also clears `ended_transactions`. It lists the queue offsets of half (prepared) messages, which the broker that
-    /// wrote those offsets may have assigned anew. Nothing is lost, because each ended transaction also has a marker
-    /// message (op message) in the log.
+    /// Also clears `ended_transactions`. It lists the queue offsets of half messages, which the broker that wrote those
+    /// offsets may have assigned anew. Nothing is lost, because each ended transaction also has an op message in the
+    /// log.
     pub(crate) fn replace_offsets(&self, table: ConsumerOffsetWrapper) {
         self.offsets.replace_with(&OffsetTable::from_wrapper(table));
         self.ended_transactions.swap(&EndedTransactions::default());
     }
 }
 
-/// The changes that set these offsets, each with at most `max_queues` of them.
 pub(crate) fn offset_changes(
     group: &Arc<str>,
     topic: &str,

@@ -1,5 +1,4 @@
-//! The broker's table of topics, and the system topics that every master has. An entry consists of the settings of
-//! RocketMQ 4.x (`base`) and those that 5.x adds, such as attributes (`extras`).
+//! The broker's table of topics, and the system topics that every master has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +79,6 @@ impl TopicTable {
     }
 }
 
-/// The topics that a master with this configuration always has.
 pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
     let topic = |name: &str, queues: i32, perm: i32| TopicConfig {
         read_queue_nums: queues,
