@@ -1,6 +1,6 @@
 //! Implements `mqbroker --restore-archive`. After a broker's store was lost or restored from an old backup, this makes
-//! the messages in its archive (long-term storage in S3 or a folder) readable again. It builds a broker without sockets
-//! and background tasks, so that no new message can take an offset that the archive has already used.
+//! the messages in its archive readable again. It builds a broker without sockets and background tasks, so that no new
+//! message can take an offset that the archive has already used.
 
 use std::sync::Arc;
 
@@ -46,8 +46,7 @@ pub fn restore_archive(
     ));
     begin_empty_log(&settings, environment, inventory.log_end())?;
     let broker = standalone_master(config, environment, storage)?;
-    // The restore writes to the journal, the broker's metadata log. `maintain_journal`, normally run by a background
-    // task, makes that writable.
+    // `maintain_journal`, normally run by a background task, makes the journal writable.
     let restored = broker
         .replication
         .maintain_journal()
@@ -61,7 +60,7 @@ pub fn restore_archive(
             broker.positions.record_fork();
             broker.replication.maintain_journal()
         });
-    // Save the metadata tables to their files and close the store, even after a failure.
+    // Export the tables and close the store even after a failure.
     broker.log.export_all();
     let closed = broker.store.close();
     restored.map_err(to_start_error)?;

@@ -1,6 +1,5 @@
-//! Wakes whatever waits for new messages when the store dispatches them (adds them to the consume queues): long-polling
-//! pulls (`broker.held`), waiting receive requests (RocketMQ's POP consumption), and the thread that delivers delayed
-//! messages.
+//! Wakes whatever waits for new messages when the store dispatches them: long polls, waiting receive requests, and the
+//! thread that delivers delayed messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -18,11 +17,9 @@ use crate::services::Broker;
 /// The wake-ups collected during one batch of dispatched messages. They are performed at the end of the batch.
 #[derive(Default)]
 struct Wakeups {
-    /// Long polls to run again.
     pulls: Vec<LongPoll>,
     /// Messages whose properties must still be matched against the SQL filters of long polls.
     sql_arrivals: Vec<SqlArrival>,
-    /// Topics with new messages, for waiting receive requests.
     receive_topics: BTreeSet<Box<str>>,
     /// New messages in retry topics, as (retry topic, the message's original topic).
     retries: BTreeSet<(Box<str>, Box<str>)>,
@@ -36,7 +33,6 @@ pub(crate) struct ArrivalListener {
 }
 
 impl ArrivalListener {
-    /// Creates a listener that answers the long polls of `broker` in tasks on `runtime`.
     pub(crate) fn new(broker: &Arc<Broker>, runtime: Handle) -> Self {
         Self {
             broker: Arc::downgrade(broker),
@@ -77,8 +73,6 @@ impl DispatchListener for ArrivalListener {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
-        // Collect wake-ups for receive requests. The journal topic is skipped: it holds the broker's metadata changes,
-        // not messages for consumers.
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut wakeups = self.wakeups.lock();
             if let Some(origin) =
@@ -91,7 +85,7 @@ impl DispatchListener for ArrivalListener {
                 wakeups.receive_topics.insert(message.topic.into());
             }
         }
-        // Collect wake-ups for long polls. SQL filters are evaluated later, off the dispatching thread.
+        // SQL filters are evaluated later, off the dispatching thread.
         if broker.held.is_empty() {
             return;
         }

@@ -1,14 +1,5 @@
 //! Dependency wiring: constructs the broker's services from the lowest layer up, and passes each the services that it
 //! uses. It opens no socket and starts no task.
-//!
-//! Names that are not obvious, each documented at its type:
-//!
-//! - `journal`: the metadata changes in the commit log, from which the `tables` (topics, groups, offsets, …) are built.
-//! - `catalog`: follows the cluster-wide settings on the name servers.
-//! - `waiting`: delayed, timed and half messages.
-//! - `held`: long polls. `positions`: consumer groups' positions in queues. `receives`: POP consumption.
-//! - `deployed`: server-side filters. `archived`: what the archive (tiered storage) holds.
-//! - `asker`: picks the producer for a transaction check. `start_again`: requests a restart of the broker.
 
 use std::sync::Arc;
 
@@ -52,7 +43,6 @@ use crate::statistics::Stats;
 use crate::transaction::{Asker, Producers, Transactions};
 use crate::waiting::Waiting;
 
-/// What a broker is built from.
 pub(crate) struct Parts {
     pub(crate) config: Config<BrokerConfig>,
     pub(crate) identity: Identity,
@@ -61,9 +51,7 @@ pub(crate) struct Parts {
     pub(crate) timings: Timings,
     pub(crate) started_ms: i64,
     pub(crate) delay_levels: DelayLevels,
-    /// The open message store and its journal.
     pub(crate) opened: Opened,
-    /// The files in which the broker remembers its replication role.
     pub(crate) role_files: RoleFiles,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) client: Client,
@@ -90,7 +78,6 @@ macro_rules! service {
     };
 }
 
-/// Builds all services.
 pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> {
     let Parts {
         config,
@@ -108,7 +95,6 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     } = parts;
     let config = Arc::new(config);
     let settings_changed = Arc::new(Notify::new());
-    // Applies the catalog's cluster-wide configuration keys on top of the local ones.
     let key_overlay = KeyOverlay::open(
         config.clone(),
         store.clone(),

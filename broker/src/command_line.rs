@@ -1,8 +1,5 @@
 //! The program `mqbroker`. Parses the options, and either performs a one-off action or runs the broker, optionally with
 //! a gRPC proxy in the same process, until a signal stops it.
-//!
-//! In the options, the *journal* is the broker's metadata, kept as records in the commit log, and the *archive* is its
-//! long-term message storage.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -157,8 +154,6 @@ fn load_config(
     Ok(config)
 }
 
-/// Performs the one-off action that the options ask for (print, test, repair or restore), or else runs the broker until
-/// shutdown.
 fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
         print!("{}", help::list());
@@ -172,7 +167,6 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         let keys = config.to_arc();
         Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
     }
-    // `prints` prints the configuration if an option asks for that, and returns whether it did.
     if arguments.options.prints(&config) {
         return Ok(());
     }
@@ -336,7 +330,6 @@ async fn serve(
     Ok(port)
 }
 
-/// Logs the progress of the store's recovery once a second.
 fn log_progress() -> impl FnMut(RecoveryProgress) + Send + 'static {
     let mut last = Instant::now();
     move |progress| {

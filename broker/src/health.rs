@@ -1,7 +1,5 @@
 //! The broker's health check, used by `/readyz`, the metrics, `mqadmin` and the console. Each problem has an impact:
-//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported. A broker *set* is a master
-//! and its slaves, which are its *members*. The *catalog* is the cluster-wide metadata, and the *journal* is this
-//! broker's own metadata, kept in the commit log.
+//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported.
 //!
 //! Startup needs an exception. A deployment may start members one at a time, each when the previous one is ready. But
 //! the first member may be unable to store messages without the others: if that made it unready, they would never be
@@ -24,8 +22,6 @@ use crate::ha::{MachineFault, duplicate_master_message};
 use crate::services::Broker;
 
 impl Broker {
-    /// Collects all current problems of this broker. Most checks return an optional reason; `problems.add` ignores
-    /// `None`.
     pub(crate) fn check_health(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         // Return early if the disk hangs, because the other checks would block on it.
@@ -66,7 +62,6 @@ impl Broker {
         problems.add(NotReady, Kind::Catalog, self.log.fence_notice());
         let fault = self.replication.machine_fault();
         problems.extend(fault.map(|fault| self.replication.describe_fault(fault)));
-        // Add the problems of the all-in-one `minimq node` process, if this broker runs in one.
         if let Some(node_problems) = self.node_problems.get() {
             problems.extend(node_problems.borrow().problems.clone());
         }
@@ -126,7 +121,7 @@ impl Broker {
         }
         let unreadable_part = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
-            // Only consumers of the corrupt records are blocked.
+            // Only consumers of the damaged records are blocked.
             (Kind::Store, unreadable_part),
             (Kind::Store, self.scrub.error()),
             (Kind::Access, self.replication.unsaved_users_problem()),
@@ -156,7 +151,6 @@ impl Broker {
         }
     }
 
-    /// Adds warnings about conditions that do not stop the broker from serving.
     fn check_risks(&self, problems: &mut ProblemList) {
         for warning in self.filters.mismatch_warnings() {
             problems.add(Warning, Kind::Filters, Some(warning));
@@ -168,10 +162,9 @@ impl Broker {
         problems.extend(security_warnings(self.access.as_deref(), &tls));
     }
 
-    /// Why this broker cannot store messages: from producers or, on a slave, from its master. `None` if it can.
+    /// Why this broker cannot store messages: from producers or, on a slave, from its master.
     pub(crate) fn write_problem(&self) -> Option<Problem> {
         let config = self.config.get();
-        // The gate decides whether the store accepts appends. `gate.shut()` is a getter for the reason why it does not.
         let gate = self.store.log_store().gate();
         let effect = if config.is_slave() {
             "copying has stopped"
@@ -196,7 +189,6 @@ impl Broker {
         }
         if let Err(error) = gate.check() {
             return match gate.shut() {
-                // Too few replicas are in sync.
                 Some((Shut::FewCopies, why)) => refused(self.impact_of_absent_members(), &why),
                 Some((_, why)) => refused(NotReady, &why),
                 None => refused(NotReady, &error),
@@ -228,7 +220,6 @@ impl Broker {
         problem
     }
 
-    /// Why this slave is not replicating from a master. `None` if it is.
     fn replication_problem(&self) -> Option<Problem> {
         if self.role.is_known() {
             return self.master.replication_problem();
@@ -260,7 +251,6 @@ impl Broker {
         }
     }
 
-    /// Sets `has_worked` once the broker can store messages. Called periodically.
     pub(crate) fn update_has_worked(&self) {
         if !self.has_worked.load(Ordering::Relaxed) && self.write_problem().is_none() {
             self.has_worked.store(true, Ordering::Relaxed);

@@ -1,5 +1,4 @@
-//! Broker internals that `minimq` uses. They are not part of the stable API. The catalog is the
-//! cluster-wide metadata on the name servers.
+//! Broker internals that `minimq` uses. They are not part of the stable API.
 
 use std::sync::Arc;
 
@@ -59,8 +58,7 @@ pub fn health(running: &Running) -> ProblemList {
     running.broker.check_health()
 }
 
-/// The status of a broker in its cluster and in its broker set (a master and its slaves), where the name servers elect
-/// the master.
+/// The status of a broker in its cluster and in its broker set, where the name servers elect the master.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership {
     /// The broker is the master, or knows the master.

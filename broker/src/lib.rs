@@ -9,8 +9,7 @@
 //!    the long-term storage in S3 or a folder.
 //! 2. Services: `clients`, `quota`, `metadata` (topics and groups), `waiting` (delayed messages), `transaction`,
 //!    `dedup`, `produce`, `consume`, `retention` and `archiver`.
-//! 3. Clustering: `ha` (replication and failover), `registration` (with the name servers) and `catalog` (the
-//!    cluster-wide settings that the name servers store).
+//! 3. Clustering: `ha` (replication and failover), `registration` (with the name servers) and `catalog`.
 //! 4. Request handling: `services` (the `Broker` struct), `health`, `lag` and `requests` (the handlers).
 //! 5. Running a broker: `start`, `opening` (opens the store), `assembly` (builds the services), `listeners`, `tasks`,
 //!    `metrics`, `arrivals` (wakes long polls), `settle` (waits for background work) and `local_brokers` (in-process

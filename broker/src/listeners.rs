@@ -16,7 +16,6 @@ use crate::config::BrokerConfig;
 use crate::requests::BrokerService;
 use crate::services::Broker;
 
-/// The addresses on which the broker will listen.
 pub(crate) struct Listeners {
     pub(crate) addrs: Vec<SocketAddr>,
     pub(crate) port: u16,
@@ -84,7 +83,7 @@ impl Listeners {
     }
 }
 
-/// Determines the names and addresses that the broker advertises. `ha_port` is the port for replication.
+/// `ha_port` is the port for replication.
 pub(crate) async fn identity(
     settings: &BrokerConfig,
     port: u16,

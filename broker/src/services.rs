@@ -55,7 +55,6 @@ pub struct Broker {
     /// Wall clock.
     #[doc(hidden)]
     pub clock: Clock,
-    /// Intervals and timeouts that have no configuration key.
     pub(crate) timings: Timings,
     /// When the broker started, ms since 1970.
     #[doc(hidden)]
@@ -65,9 +64,7 @@ pub struct Broker {
     pub store: Arc<Store>,
     /// Whether this broker has been able to store messages at any time since it started.
     pub(crate) has_worked: AtomicBool,
-    /// Progress and findings of the background scan for corruption.
     pub(crate) scrub: Scrub,
-    /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.
     #[doc(hidden)]
@@ -102,7 +99,6 @@ pub struct Broker {
     /// SQL filters registered by heartbeats.
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
-    /// The deployed filter modules, and the groups that use them.
     pub(crate) deployed: Arc<DeployedFilterTable>,
     /// Chooses the producer that is asked about a transaction.
     #[doc(hidden)]
@@ -125,7 +121,6 @@ pub struct Broker {
     /// The master that this broker replicates, if it is a slave.
     #[doc(hidden)]
     pub master: Arc<Master>,
-    /// Whether this broker is a master or a slave.
     pub(crate) role: Arc<Role>,
     /// Tracks which topic changes the name servers know. `registrar` sends them.
     #[doc(hidden)]
@@ -159,31 +154,23 @@ pub struct Broker {
     >,
     /// The proxy in this process. Its metrics are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
-    /// Writes metadata changes to the commit log, and waits for writes to become durable.
     pub(crate) log: Arc<Log>,
-    /// Creates, changes and deletes topics and groups.
     pub(crate) metadata: Arc<Metadata>,
-    /// Delivers delayed and timed messages.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) sends: Arc<Sends>,
     pub(crate) quotas: Arc<Quotas>,
-    /// Grants and releases the queue locks in `locks`.
     pub(crate) locking: Arc<Locking>,
-    /// Commits and looks up consumer offsets.
     pub(crate) positions: Arc<Positions>,
-    /// Uploads messages to the archive, the long-term storage.
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) pulls: Arc<Pulls>,
-    /// Serves receive (pop) mode.
     pub(crate) receives: Arc<ReceiveService>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) registrar: Arc<Registrar>,
-    /// Applies the cluster-wide metadata from the name servers.
     pub(crate) catalog: Arc<Catalog>,
     /// Background tasks.
     #[doc(hidden)]

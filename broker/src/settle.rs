@@ -25,12 +25,9 @@ impl Broker {
     pub async fn settle(self: &Arc<Self>) {
         let work = async {
             self.wait_for_dispatch_and_index().await;
-            // The next pass of the delay scheduler delivers the messages that are due.
             self.delay.wait_for_next_round().await;
             let broker = self.clone();
-            // The journal is the metadata, such as offset commits, that is stored in the commit log. Maintaining it
-            // writes pending commits on a master, and applies replicated records on a slave. Errors are ignored here,
-            // because a periodic task retries and logs them.
+            // Errors are ignored here, because a periodic task retries and logs them.
             let _ = tokio::task::spawn_blocking(move || {
                 broker.retention.expire(Tier::Local);
                 broker.replication.maintain_journal()
@@ -43,8 +40,8 @@ impl Broker {
         self.stopping.run_until_cancelled(work).await;
     }
 
-    /// Waits until the records now in the commit log are *dispatched* (added to their consume queues) and in the key
-    /// index. Records beyond the dispatch limit still await a flush or replication, and are not waited for.
+    /// Waits until the records now in the commit log are dispatched and in the key index. Records beyond the dispatch
+    /// limit still await a flush or replication, and are not waited for.
     async fn wait_for_dispatch_and_index(self: &Arc<Self>) {
         let broker = self.clone();
         let waiting = tokio::task::spawn_blocking(move || {

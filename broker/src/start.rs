@@ -1,7 +1,6 @@
 //! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the reverse.
 //!
-//! The *journal* is the broker's metadata changes (topics, groups, offsets), stored in its commit log. The *VIP socket*
-//! is RocketMQ's second client port.
+//! The *VIP socket* is RocketMQ's second client port.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -32,7 +31,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long sends may still wait for a slave during the drain. It must be more than 2 s shorter than `DRAIN_TIMEOUT`: a
 /// producer then gets 2 s to read its last answers, and its connection should close normally before the drain ends.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a master waits for the catalog (the cluster-wide metadata) before it first registers its topics.
+/// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A started broker: its state and its sockets.
@@ -96,8 +95,6 @@ impl Broker {
         Box::pin(Self::open(config, port, environment, progress))
     }
 
-    /// The startup sequence: validates the configuration, recovers the store, builds the services, starts to serve, and
-    /// registers with the name servers.
     async fn open(
         config: Config<BrokerConfig>,
         port: u16,
@@ -127,7 +124,6 @@ impl Broker {
         let timings = environment.timings;
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
-        // Recover the store and rebuild the metadata tables.
         let opener_settings = settings.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
@@ -146,7 +142,6 @@ impl Broker {
         let users_lock = ha::UsersFolderLock::acquire(&settings)?;
         let access = access::open(&settings, clock.clone())?;
 
-        // Choose the addresses and build the services.
         let listeners = Listeners::bind(&settings, port)?;
         let (ha_port, replication_listener) = ha::port::listen(&settings, listeners.port);
         let (identity, local_identity) = identity(&settings, listeners.port, ha_port).await?;
@@ -190,7 +185,6 @@ impl Broker {
         // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
         let _ = tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal())
             .await;
-        // Accept clients, and start replication and the background tasks.
         let server = listeners.serve(&broker, &settings, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
         if broker.config.get().is_slave() {
@@ -203,7 +197,6 @@ impl Broker {
         if let Some(other) = other_master {
             broker.replication.wait_for_demotion(&other).await;
         }
-        // Request the first registration at the name servers.
         broker.registration.changed();
         broker.start_tasks(attachment_check);
         match replication_listener {
@@ -227,7 +220,6 @@ impl Broker {
             .wait_for_discovery(registered)
             .await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
-            // Switch the monitoring endpoint from the startup progress to the running broker.
             monitoring.show(Served::new(&broker, latencies));
         }
         Ok(Running {
@@ -273,7 +265,6 @@ impl Running {
         broker.replication.leave_master().await;
         broker.stopping.cancel();
         broker.waiting.stop_delivery();
-        // Withdraw from elections and routes, answer the long polls, and drain the connections.
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
         broker.pulls.resume_all_polls();
@@ -296,12 +287,10 @@ impl Running {
         broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;
-        // Write the metadata tables to their files, and close the store.
         let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
             let _ = broker.replication.maintain_journal();
             broker.log.export_all();
-            // Remove the listener for newly dispatched messages.
             broker.store.on_dispatch(None);
             broker.store.close()
         });

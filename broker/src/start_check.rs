@@ -63,7 +63,6 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
             .map_err(|error| StartError::Listen(minimq_remoting::cannot_listen(addr, &error)))?;
     }
     let ha_port = ha::port::ha_port_for(&settings, listeners.port);
-    // Check that the broker's names and advertised addresses can be determined.
     identity(&settings, listeners.port, ha_port).await.map(drop)
 }
 
@@ -105,7 +104,6 @@ fn list_folder(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
         .map(|entry| entry.path())
 }
 
-/// Whether there is a file anywhere below the folder.
 fn has_file(folder: &Path) -> bool {
     list_folder(folder).any(|path| path.is_file() || has_file(&path))
 }

@@ -1,6 +1,4 @@
-//! Starts the broker's background tasks, and defines the small periodic ones. Each ends when the broker stops. The
-//! journal is the sequence of metadata records in the commit log. The catalog is the cluster-wide settings on the name
-//! servers. An attachment binds a deployed filter to a consumer group and topic.
+//! Starts the broker's background tasks, and defines the small periodic ones. Each ends when the broker stops.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,7 +34,6 @@ impl Broker {
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(compare_attachments(self.clone(), attachment_check)),
             Box::pin(precompile_filters(self.clone())),
-            // Notifies consumers of changes in their groups.
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(count_losses(self.clone())),
@@ -92,7 +89,6 @@ impl Broker {
         }
     }
 
-    /// Whether the journal's next tick may have something to do.
     pub(crate) fn has_journal_work(&self) -> bool {
         let lacks_system_topics_or_groups =
             self.metadata.lacks_system_items.load(Ordering::Acquire);
@@ -102,7 +98,6 @@ impl Broker {
 
 /// Periodically advances the offset up to which the log may be deleted, and does the journal's pending work.
 async fn maintain_journal(broker: Arc<Broker>) {
-    // Keeps log files from being deleted until their messages are in the archive (tiered storage).
     let mut archive_hold = RetentionHold::new(broker.archiver.clone());
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -115,11 +110,10 @@ async fn maintain_journal(broker: Arc<Broker>) {
         // A slave gets the cluster-wide settings through the journal. Refresh them first, since they determine what
         // retention may delete.
         broker.catalog.keys.refresh();
-        // The argument says whether this broker expects its metadata tables from a master's journal.
+        // The argument says whether this broker expects its tables from a master's journal.
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
-        // Keep the log files that hold undelivered delayed or timed messages, or open transactions.
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
             let replication = broker.replication.clone();
@@ -165,7 +159,6 @@ async fn sample_statistics(broker: Arc<Broker>) {
         .await;
 }
 
-/// Counts the messages that groups have lost, until the broker stops.
 async fn count_losses(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let positions = broker.positions.clone();
@@ -186,7 +179,6 @@ async fn sample_lags_and_sizes(broker: Arc<Broker>) {
     }
 }
 
-/// Removes clients without heartbeats, old locks and the meters of removed quotas, until the broker stops.
 async fn expire_clients(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let now_ms = broker.clock.now_ms();
@@ -210,7 +202,6 @@ async fn expire_clients(broker: Arc<Broker>) {
     }
 }
 
-/// The periodic scan for silent filter servers; ends when the broker stops.
 async fn expire_filter_servers(broker: Arc<Broker>) {
     let expiry = Duration::from_millis(broker.config.get().filter_server_expiry);
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL.min(expiry / 3)).await {
@@ -239,7 +230,6 @@ async fn watch_slaves(broker: Arc<Broker>) {
         }
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
-        // Record, for the health check, that the broker has been able to store messages.
         broker.update_has_worked();
         // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages

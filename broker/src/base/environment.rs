@@ -40,8 +40,6 @@ pub struct Timings {
     pub table_copy: Duration,
     /// Lower bound on `registerNameServerPeriod`, the interval between registrations at the name servers.
     pub shortest_registration: Duration,
-    /// The lease that a slave grants its master: after acknowledging data, the slave does not become master for this
-    /// long.
     pub(crate) lease: Duration,
     /// How long a request waits for a writable master, for example during a failover.
     pub(crate) master_wait: Duration,
@@ -51,7 +49,6 @@ pub struct Timings {
 /// value: if the master assumed a longer lease than the slave, both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
-/// The lease if the configuration key `quickFailover` is set.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 
 /// Kept below the 3 s send timeout of RocketMQ's producers.

@@ -12,7 +12,7 @@
 //! * the lock for restoring a master's log from a slave, and after it the lock for appending replicated data
 //!   (`ha/restore.rs`, `ha/master.rs`);
 //! * the lock for changing the archive (`archiver/mod.rs`);
-//! * the lock for applying or changing the cluster-wide metadata (`catalog/mod.rs`);
+//! * the lock for applying or changing the catalog (`catalog/mod.rs`);
 //! * the lock of the budget for reading old messages (`consume/pull/old_reads.rs`);
 //! * the lock for loading a filter into a filter server (`state/deployed.rs`).
 
@@ -28,8 +28,7 @@ pub(crate) mod rank {
     pub(crate) const RECENT_DEAD_LETTERS: u8 = 2;
     /// Held while scheduled messages are delivered.
     pub(crate) const SCHEDULE: u8 = 3;
-    /// Held while a metadata change is logged. It serialises all changes to the state tables (topics, groups and so
-    /// on).
+    /// Held while a change is written to the journal. It serialises all changes to the tables.
     pub(crate) const JOURNAL: u8 = 4;
     /// Held while a state table is written to its file in `config/`.
     pub(crate) const FILE: u8 = 5;
@@ -126,7 +125,6 @@ impl<T, const RANK: u8> MutexGuard<'_, T, RANK> {
     }
 }
 
-/// A mutex with a rank.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T, const RANK: u8 = { rank::LEAF }>(parking_lot::Mutex<T>);
 
@@ -156,7 +154,6 @@ impl<T, const RANK: u8> Mutex<T, RANK> {
     }
 }
 
-/// A lock for many readers or one writer, with a rank.
 #[derive(Debug, Default)]
 pub(crate) struct RwLock<T, const RANK: u8 = { rank::LEAF }>(parking_lot::RwLock<T>);
 

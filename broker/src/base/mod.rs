@@ -1,16 +1,4 @@
 //! The broker's lowest layer: utilities that depend on none of its metadata tables or services.
-//!
-//! - `blocking`, `spawn`: running blocking work and background tasks.
-//! - `locks`: mutexes with a fixed lock order (`rank`) that prevents deadlocks.
-//! - `ordered_watch`: a watched value that wakes its waiters in FIFO order.
-//! - `environment`, `time`, `hash_map`: the clocks, disk, timeouts and hash seed, which tests can replace.
-//! - `identity`: this broker's names and addresses.
-//! - `names`: length limits for the names that clients choose.
-//! - `peers`: the RPCs that this broker makes to name servers and other brokers.
-//! - `peer_permits`: concurrency limits for requests that wait for another process.
-//! - `set_lookup`: asks the name servers which broker sets (a master and its slaves) exist.
-//! - `refusal`, `start_error`: the error types of request handlers and of startup.
-//! - `saved_file`: atomically replaced files in the store's `config/` folder.
 
 mod blocking;
 mod environment;

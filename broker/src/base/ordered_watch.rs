@@ -39,7 +39,6 @@ impl<T: Copy + PartialEq> OrderedWatch<T> {
         }
     }
 
-    /// Waits until the value satisfies `predicate`, and returns that value.
     pub(crate) async fn until(&self, predicate: impl Fn(T) -> bool) -> T {
         loop {
             // Subscribe before reading the value, so that a change in between is not missed.

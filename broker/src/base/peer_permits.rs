@@ -4,16 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-/// The kind of process that a request handler waits for.
 #[derive(Clone, Copy)]
 pub(crate) enum Peer {
     Consumers,
-    /// The processes that run consumers' message filters.
     FilterServers,
     Slaves,
-    /// Brokers of other broker sets. A set is a master and its slaves, which share a broker name.
     OtherSets,
-    /// The tiered storage for old messages: a folder or S3.
     Archive,
 }
 
@@ -21,7 +17,6 @@ pub(crate) enum Peer {
 pub(crate) struct PeerPermits([Arc<Semaphore>; 5]);
 
 impl PeerPermits {
-    /// Creates `count` permits for each kind of peer.
     pub(crate) fn new(count: usize) -> Self {
         Self(std::array::from_fn(|_| Arc::new(Semaphore::new(count))))
     }

@@ -1,7 +1,5 @@
 //! The `Peers` trait: the RPCs that this broker makes to name servers and other brokers, with their argument and result
 //! types. `requests/outgoing` implements it over the network, and tests substitute their own.
-//!
-//! A *broker set* is a master and its slaves. The *catalog* is the cluster-wide metadata that the name servers keep.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +24,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::{BrokerConfig, own_account};
 
-/// Why an RPC to another server failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerError {
     #[error(transparent)]
@@ -41,7 +38,6 @@ pub(crate) const MASTER_ID: i64 = 0;
 /// An RPC in flight. The future is `'static`, so it can be spawned.
 pub(crate) type Call<T> = BoxFuture<'static, Result<T, PeerError>>;
 
-/// The server that is called, and how long it may take.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) address: &'a str,
@@ -54,7 +50,6 @@ impl<'a> Target<'a> {
     }
 }
 
-/// What a name server answers to a registration.
 #[derive(Default)]
 pub(crate) struct RegistrationAnswer {
     /// Response code and remark, if the name server refused the registration.
@@ -105,7 +100,6 @@ pub(crate) struct TopicReaders {
     pub(crate) is_from_slave: bool,
 }
 
-/// A connection over which a log is copied.
 pub(crate) type LogStream = Box<dyn Duplex>;
 
 pub(crate) trait Duplex:
@@ -115,14 +109,12 @@ pub(crate) trait Duplex:
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug> Duplex for S {}
 
-/// What another broker reports of its log.
 pub(crate) struct LogHistory {
     pub(crate) range: Range<i64>,
     /// Empty if that broker has none, or is too old to report them.
     pub(crate) epochs: Vec<Epoch>,
 }
 
-/// The calls to other servers.
 pub(crate) trait Peers: Send + Sync {
     /// Whether a name server knows of a catalog. Any name server can be asked.
     fn has_catalog(&self, server: Target<'_>, cluster: &str) -> Call<bool>;
@@ -133,10 +125,8 @@ pub(crate) trait Peers: Send + Sync {
     /// Asks another broker whether it takes its settings from the catalog.
     fn catalog_membership(&self, broker: Target<'_>) -> Call<MembershipReport>;
 
-    /// Downloads the module of a deployed filter from another broker.
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes>;
 
-    /// Registers this broker and its encoded `topics` with a name server.
     fn register(
         &self,
         server: Target<'_>,
@@ -155,13 +145,11 @@ pub(crate) trait Peers: Send + Sync {
         local_version: DataVersion,
     ) -> Call<bool>;
 
-    /// The broker sets that a name server knows, by name.
     fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>>;
 
     /// The addresses of all members of a set whose master the name servers elect.
     fn elected_members(&self, server: Target<'_>, set: &str) -> Call<Vec<String>>;
 
-    /// The names of the broker sets in a topic's route.
     fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>>;
 
     /// Asks another broker which groups consume `topics`. `is_first_contact` marks the request as coming from a set
@@ -199,32 +187,26 @@ pub(crate) trait Peers: Send + Sync {
     /// Fetches a table from the master, in the format of the table's file.
     fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes>;
 
-    /// Connects to a master's port for slaves.
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>>;
 
-    /// Where another broker's log begins and ends.
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>>;
 
     /// The epoch of the last record in another broker's log, if that broker reports it.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
-    /// The range and the epochs of another broker's log.
     fn log_history(&self, broker: Target<'_>) -> Call<LogHistory>;
 
-    /// The ranges of another broker's log that it skips as corrupt.
+    /// The ranges of another broker's log that it skips as damaged.
     fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
 
-    /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
 }
 
-/// The credentials with which this broker signs its requests.
 pub(crate) fn account_of(config: &BrokerConfig) -> Option<Credentials> {
     let (key, secret) = own_account(config)?;
     Some(Credentials::new(&key, &secret))
 }
 
-/// The client with which a broker calls name servers and other brokers.
 pub(crate) fn client_of(config: &BrokerConfig) -> Result<Client, TlsError> {
     Client::new(ClientConfig {
         signer: account_of(config).map(|account| Arc::new(account) as _),
@@ -243,7 +225,6 @@ pub(crate) struct HeartbeatExtras {
     pub(crate) health: HealthSample,
 }
 
-/// A name server's answer to a heartbeat.
 pub(crate) struct HeartbeatAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
     /// The members of the set that the name server finds unhealthy. Present only if it is the Raft leader.

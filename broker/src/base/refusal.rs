@@ -49,7 +49,6 @@ impl Refusal {
         Self::error(format!("the body is not a query: {error}"))
     }
 
-    /// Creates a refusal with code 17, TOPIC_NOT_EXIST.
     pub(crate) fn no_topic(topic: &str) -> Self {
         let remark = format!("topic[{topic}] not exist");
         Self::new(response::TOPIC_NOT_EXIST, remark)
@@ -71,8 +70,7 @@ impl Refusal {
         }
     }
 
-    /// Converts a failed append. `gate().shut()` gives the reason for which the store currently refuses writes, if it
-    /// does, and that determines the kind.
+    /// The reason for which the gate is shut determines the kind.
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,
@@ -125,7 +123,6 @@ impl From<UserError> for Refusal {
     }
 }
 
-/// Converts a name server's refusal to read or change the cluster-wide settings.
 impl From<map::Refusal> for Refusal {
     fn from(refusal: map::Refusal) -> Self {
         Self::error(refusal.remark)

@@ -9,11 +9,9 @@ use minimq_protocol::json::{BodyError, FromValue, Limits, decode_with};
 
 use super::{Mutex, rank};
 
-/// A file and its last written content.
 #[derive(Debug)]
 pub(crate) struct SavedFile {
     path: PathBuf,
-    /// `rank::FILE` is this mutex's position in the broker's lock order.
     last_written: Mutex<Vec<u8>, { rank::FILE }>,
 }
 
@@ -29,7 +27,7 @@ pub(crate) fn decode_table<T: FromValue>(json: &[u8]) -> Result<T, BodyError> {
     decode_with(json, limits)
 }
 
-/// Reads a file, or its backup if the file is corrupt or missing. `None` if neither exists.
+/// Reads a file, or its backup if the file is damaged or missing. `None` if neither exists.
 pub(crate) fn read_saved<V, E: std::fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
@@ -51,7 +49,6 @@ impl SavedFile {
         }
     }
 
-    /// Reads this file with `read_saved`.
     pub(crate) fn read<V, E: std::fmt::Display>(
         &self,
         parse: impl FnMut(&[u8]) -> Result<V, E>,

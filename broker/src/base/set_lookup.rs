@@ -1,4 +1,4 @@
-//! Queries the name servers for the existing broker sets (a master and its slaves).
+//! Queries the name servers for the existing broker sets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,6 @@ use crate::config::BrokerConfig;
 /// Broker sets by name.
 type Sets = BTreeMap<String, BrokerData>;
 
-/// Which broker sets a lookup returns.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope {
     OwnSet,
@@ -24,7 +23,6 @@ pub(crate) enum Scope {
 }
 
 pub(crate) struct SetLookup<'l> {
-    /// Sends the requests to the name servers.
     pub(crate) peers: &'l dyn Peers,
     pub(crate) config: &'l BrokerConfig,
     pub(crate) scope: Scope,

@@ -11,7 +11,7 @@ pub enum StartError {
     /// The store does not open.
     #[error("cannot open the store: {0}")]
     Store(#[from] StoreError),
-    /// A file in the store's `config/` folder is corrupt.
+    /// A file in the store's `config/` folder is damaged.
     #[error("{0}")]
     State(#[from] AtomicFileError),
     /// The access-control files cannot be loaded.

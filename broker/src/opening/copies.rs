@@ -1,18 +1,10 @@
-//! Repairs corruption in the commit log at startup, before any consumer can skip the affected messages. Intact bytes
-//! are fetched from the other members of the broker set (a master and its slaves), and written over the corrupt ranges
-//! as patches. The journal is the sequence of metadata records in the log; a gap is an unreadable journal record.
+//! Repairs damage in the commit log at startup, before any consumer can skip the affected messages. Intact bytes
+//! are fetched from the other members of the set, and written over the damaged ranges as patches.
 //!
-//! The store is reopened after each round of patches, so that recovery sees the repaired records. A start calls, in
-//! this order:
+//! The store is reopened after each round of patches, so that recovery sees the repaired records.
 //!
-//! 1. `patch_for_suspect_tail`, for records that may be missing after the log's end.
-//! 2. `repair_from_members`, for the known corrupt ranges, and then for the journal's gaps.
-//! 3. `leave_truncated_tail_to_replication`, for a lost tail that replication will bring back without a patch.
-//!
-//! The store lists its corrupt ranges in `corrupt_ranges()`. A range is "undecided" until it is repaired or given up. Consumers
-//! skip the messages of a range that was given up. `LostEnd` is a corrupt tail that recovery has truncated.
-//!
-//! An *epoch* is one master's term. Members in different epochs may have different records at the same offset.
+//! A range is "undecided" until it is repaired or given up. Consumers skip the messages of a range that was given up.
+//! `LostEnd` is a damaged tail that recovery has truncated.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -28,7 +20,7 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// After a crash, recovery cannot always tell an interrupted write at the log's end from the corruption of
+    /// After a crash, recovery cannot always tell an interrupted write at the log's end from damage to
     /// acknowledged records. If the end is doubtful in this way, fetches the records that another member has from there
     /// on, up to the end of the file. Does not wait for absent members, because any killed process can leave such a
     /// tail.
@@ -44,7 +36,6 @@ impl Opener<'_> {
             members.copy_of(&range).await
         };
         let mut copy = Handle::current().block_on(search)?;
-        // Keep only the leading valid records of the copy, if there are any.
         let len @ 1.. = internal::intact_len(&copy.patch.bytes, at, log.file_size()) else {
             return None;
         };
@@ -53,12 +44,11 @@ impl Opener<'_> {
         Some(copy.patch)
     }
 
-    /// Patches corrupt ranges and reopens the store, until nothing more can be repaired. It loops because a repaired
-    /// journal record may point to another corrupt one.
+    /// Patches damaged ranges and reopens the store, until nothing more can be repaired. It loops because a repaired
+    /// journal record may point to another damaged one.
     pub(super) fn repair_from_members(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         loop {
             let gaps = opened.journal.gaps();
-            // First repair the ranges in `corrupt_ranges()`, and remember which of them get a patch.
             let mut patches = self.patches_for_log(&opened)?;
             let mut patched = opened.corrupt_ranges().undecided();
             patched.retain(|part| {
@@ -79,7 +69,7 @@ impl Opener<'_> {
             if is_for_journal && opened.journal.gaps() == gaps {
                 return Ok(opened);
             }
-            // A range that is still corrupt after its patch fails the start, unless `skipDamagedRecords` allows giving
+            // A range that is still damaged after its patch fails the start, unless `skipDamagedRecords` allows giving
             // it up.
             let mut still_corrupt = opened.corrupt_ranges().undecided();
             still_corrupt.retain(|part| {
@@ -179,8 +169,8 @@ impl Opener<'_> {
         self.store_config.role == StoreRole::Slave || self.config.waits_indefinitely_for_restore()
     }
 
-    /// If recovery has truncated a corrupt tail that replication will restore, removes that tail from the list of
-    /// corrupt ranges. Clears the log's `intact` flag instead, so that the broker set knows that this broker may lack
+    /// If recovery has truncated a damaged tail that replication will restore, removes that tail from the list of
+    /// damaged ranges. Clears the log's `intact` flag instead, so that the broker set knows that this broker may lack
     /// messages.
     pub(super) fn leave_truncated_tail_to_replication(
         &self,

@@ -1,17 +1,14 @@
-//! Opens the store at startup, and rebuilds the state tables (topics, groups, offsets) from the *journal*: the metadata
-//! records in the commit log. Replay starts at the journal's newest *snapshot*, a full copy of the tables.
+//! Opens the store at startup, and rebuilds the tables from the journal.
 //!
-//! Two kinds of corruption can get in the way. A *gap* is an unreadable journal record, without which the tables may be
-//! wrong. A *corrupt range* is any unreadable part of the log, and may hold only messages. For gaps, and for the
-//! corrupt ranges of a replicated log, the first applicable step is taken:
+//! Two kinds of damage can get in the way. With a gap in the journal, the tables may be wrong. A *damaged range* is any
+//! unreadable part of the log, and may hold only messages. For gaps, and for the damaged ranges of a replicated log,
+//! the first applicable step is taken:
 //!
-//! 1. The corrupt records are copied from another member of the broker set, that is, its master or a slave (`copies`).
+//! 1. The damaged records are copied from another member of the set (`copies`).
 //! 2. The broker continues without them if an operator has accepted their loss (`repair`), or if they are only messages
 //!    and no member has them.
 //! 3. A broker that may become a slave starts, and waits for another member.
 //! 4. Startup fails.
-//!
-//! The broker also exports its tables to RocketMQ's JSON files in `config/`, called "table files" or "exports" below.
 
 mod copies;
 mod repair;
@@ -38,10 +35,8 @@ use crate::state::Tables;
 pub(crate) use repair::repair_in;
 pub use repair::repair_journal;
 
-/// Maximum number of gaps that the startup error lists.
 const MAX_LISTED_GAPS: usize = 5;
 
-/// An open store with its tables.
 pub(crate) struct Opened {
     pub(crate) store: Arc<Store>,
     pub(crate) journal: Journal<StoreLog>,
@@ -58,8 +53,6 @@ pub(crate) struct Opener<'a> {
 }
 
 impl Opener<'_> {
-    /// Opens the store for a broker that starts. First copies what it can from other members. Then decides whether the
-    /// broker may start with the remaining corrupt ranges, and finally with the remaining gaps.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
         let opened = self.open_and_repair()?;
         self.leave_truncated_tail_to_replication(&opened)?;
@@ -67,7 +60,7 @@ impl Opener<'_> {
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
-        // A corrupt range still awaits a copy, so this broker must not be master: new messages would take the queue
+        // A damaged range still awaits a copy, so this broker must not be master: new messages would take the queue
         // offsets of the missing ones. If there are unaccepted gaps too, the more helpful error about them below is
         // reported instead.
         if let Some(corrupt_range) = opened.corrupt_ranges().first_unrepaired()
@@ -80,11 +73,10 @@ impl Opener<'_> {
             tracing::error!("{}", awaiting_repair_message(&corrupt_range));
         }
         if gaps.is_empty() {
-            // The journal is complete. Import any table files that this broker did not export itself, such as those of
+            // The journal is complete. Import any JSON files that this broker did not export itself, such as those of
             // RocketMQ or an operator.
             import_files(journal, config, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
-            // An operator has accepted the loss, so rebuild the tables from what is left.
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
@@ -99,26 +91,22 @@ impl Opener<'_> {
             opened.close()?;
             return Err(refusal);
         }
-        // A log with epochs (terms of masters) is replicated, so another member may yet repair it. From now on, let
-        // reads of corrupt records wait for that. This was off so far, because rebuilding the tables had to skip such
-        // records.
+        // A log with epochs is replicated, so another member may yet repair it. From now on, let reads of damaged
+        // records wait for that. This was off so far, because rebuilding the tables had to skip such records.
         if opened.store.log_store().epochs().is_some() {
             opened.corrupt_ranges().let_readers_wait();
         }
         Ok(opened)
     }
 
-    /// Opens the store, and repairs what it can.
     fn open_and_repair(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
-        // If recovery could not tell a torn last write from corruption, fetch the end of the log from another member.
         if let Some(patch) = self.patch_for_suspect_tail(&opened.store) {
             opened = self.reopen_with(opened, &[patch])?;
         }
         self.repair_from_members(opened)
     }
 
-    /// The other members of the broker set, from which corrupt records can be copied.
     fn repair_sources<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let last_master = RoleFiles::last_master_in(&self.config.store.store_path_root_dir);
         let members = RepairSources::find(self.config, self.peers, store, None, last_master);
@@ -153,7 +141,7 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        // A log that yields no tables is normal for a new store or one from RocketMQ. But here the table files were
+        // A log that yields no tables is normal for a new store or one from RocketMQ. But here the JSON files were
         // exported from a journal, so there once was one. Its snapshot may have been in log files that were deleted,
         // which counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
@@ -162,7 +150,6 @@ impl Opener<'_> {
         Ok(Opened { store, journal })
     }
 
-    /// The startup error for the journal's gaps, with advice for the operator.
     fn gap_error(&self, opened: &Opened) -> StartError {
         let gaps = opened.journal.gaps();
         if let Some(gap) = gap_from_later_release(&gaps) {
@@ -196,8 +183,8 @@ impl Opened {
         self.store.log_store().damage()
     }
 
-    /// Builds the tables from the readable journal records and the table files in `config/`. Returns report lines on
-    /// what was lost and restored.
+    /// Builds the tables from the readable journal records and the exports. Returns report lines on what was lost and
+    /// restored.
     fn salvage(&self) -> Result<Vec<String>, StartError> {
         let mut lines = self.journal.salvage()?;
         lines.extend(restore_from_exports(&self.journal)?);
@@ -218,7 +205,7 @@ impl Opened {
     }
 }
 
-/// A gap that is no corruption, but a record that only a later release can read.
+/// A gap that is not caused by damage, but by a record that only a later release can read.
 fn gap_from_later_release(gaps: &[Gap]) -> Option<&Gap> {
     gaps.iter().find(|gap| gap.cause == GapCause::LaterRelease)
 }

@@ -1,6 +1,6 @@
-//! Implements `mqbroker --repair-journal`. The journal is the sequence of metadata records in the commit log, and a gap
-//! is an unreadable record in it. Gaps that no other broker can fill are recorded as accepted, so that the next start
-//! rebuilds topics, groups and offsets without them. Nothing is appended to the log, since only a master may do that.
+//! Implements `mqbroker --repair-journal`. Gaps that no other broker can fill are recorded as accepted, so that the
+//! next start rebuilds topics, groups and offsets without them. Nothing is appended to the log, since only a master may
+//! do that.
 
 use minimq_store::internal::DamageState;
 use minimq_store::{StoreConfig, StoreRole, internal};
@@ -39,7 +39,7 @@ pub(crate) fn repair_in(
 ) -> Result<Vec<String>, StartError> {
     let mut opener = Opener {
         config,
-        // Open as a slave, because opening as a master would start a new epoch (a master's term) in the log.
+        // Open as a slave, because opening as a master would start a new epoch in the log.
         store_config: StoreConfig {
             role: StoreRole::Slave,
             ..config.store_config()
@@ -48,7 +48,6 @@ pub(crate) fn repair_in(
         peers,
         progress: &mut |_| {},
     };
-    // First copy whatever the other members of the broker set (its master and slaves) can supply.
     let opened = opener.open_and_repair()?;
     let gaps = opened.journal.gaps();
     let lines = if gaps.is_empty()
@@ -62,7 +61,7 @@ pub(crate) fn repair_in(
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
-    // Not corruption, but a record that only a later release can read. It must not be given up.
+    // Not damage, but a record that only a later release can read. It must not be given up.
     } else if gap_from_later_release(&gaps).is_some() {
         Err(opener.gap_error(&opened))
     } else {
@@ -76,7 +75,7 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
-        // The store also lists these gaps as corrupt ranges that await repair, which would make readers wait. Resolve
+        // The store also lists these gaps as damaged ranges that await repair, which would make readers wait. Resolve
         // those ranges: a truncated end of the log is left for replication to restore, and any other range is given up,
         // so that readers skip it.
         for corrupt_range in opened.corrupt_ranges().undecided() {

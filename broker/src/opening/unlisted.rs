@@ -1,9 +1,8 @@
-//! Repairs `tables.archived` at startup, after records of the journal (the broker's log of metadata changes) were lost.
+//! Repairs `tables.archived` at startup, after records of the journal were lost.
 //!
-//! Old messages are uploaded to the archive (tiered storage) in files called segments. The table *lists* the range of
-//! archived offsets of each queue. If the record of a queue's latest upload is lost, that range ends too early, and
-//! later segments would record the wrong end. If it was the queue's only upload, consumers would silently skip its
-//! messages.
+//! The table lists the range of archived offsets of each queue. If the record of a queue's latest upload is lost,
+//! that range ends too early, and later segments would record the wrong end. If it was the queue's only upload,
+//! consumers would silently skip its messages.
 
 use minimq_store::Store;
 
@@ -14,8 +13,6 @@ use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention
 /// commit log are in the archive. A queue without a range gets the start `UNKNOWN_START`; the topic's manifest in the
 /// archive later supplies the real start.
 pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, tables: &Tables) {
-    // A topic is archived if the table has an archive retention time for it, or if an archive is configured and the
-    // topic's retention setting requires it.
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
     if config.archive.configured_location().is_some() {
@@ -33,7 +30,6 @@ pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, table
         let mut extended_ranges = Vec::new();
         for queue in store.queues().of_topic(&topic) {
             let id = queue.queue_id();
-            // The queue offsets that the table lists as archived.
             let listed = archived_topic
                 .queues
                 .get(&id)

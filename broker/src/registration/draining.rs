@@ -1,6 +1,6 @@
-//! Adjusts the topics that a broker registers at the name servers while its broker set (a master and its slaves) is
-//! being taken out of service. A draining set is read-only in the routes, except for its groups' retry and dead-letter
-//! topics. A retired set is neither readable nor writable.
+//! Adjusts the topics that a broker registers at the name servers while its set is being taken out of service. A
+//! draining set is read-only in the routes, except for its groups' retry and dead-letter topics. A retired set is
+//! neither readable nor writable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,10 +7,6 @@
 //!   version of it.
 //!
 //! A slave sends only the version of its table, because name servers take the topics of a set from its master.
-//!
-//! `name_servers` decides which server is due. `draining` restricts the topics of a broker that is being taken out of
-//! service, and `duplicate_master` detects two masters with one name. At shutdown, `unregister` waits for the task to
-//! end.
 
 mod draining;
 mod duplicate_master;
@@ -51,16 +47,13 @@ use crate::state::{Change, TopicTable};
 
 use name_servers::{CallOutcome, FIRST_ANSWER_TIMEOUT, NameServers};
 
-/// Timeout for unregistering from the name servers.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a shutdown waits for the answers to registrations in flight.
 const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between attempts to reach a name server whose connection has ended.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// A longer registration is compressed. Name servers take frames of 16 MiB, which about 100,000 topics fill.
 const MAX_UNCOMPRESSED_LEN: usize = 8 << 20;
 
-/// The topics and filter servers of a registration, encoded.
 #[derive(Clone)]
 struct EncodedRegistration {
     bytes: Bytes,
@@ -71,7 +64,6 @@ struct EncodedRegistration {
     slave_id: Option<i64>,
 }
 
-/// Registers this broker at the name servers.
 pub(crate) struct Registrar {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
@@ -82,8 +74,6 @@ pub(crate) struct Registrar {
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
     pub(crate) filter_servers: Arc<FilterServerRegistry>,
-    /// Counts topic changes, and records which the name servers know. Its method `changed` requests a full
-    /// registration.
     pub(crate) registration: Arc<Registration>,
     pub(crate) role: Arc<Role>,
     pub(crate) master: Arc<Master>,
@@ -141,7 +131,6 @@ impl Registrar {
         );
     }
 
-    /// Keeps all name servers up to date until the broker stops.
     pub(crate) async fn keep_registered(self: Arc<Self>) {
         let _registering = self.registering.lock().await;
         let mut calls = JoinSet::new();
@@ -256,13 +245,11 @@ impl Registrar {
         }
     }
 
-    /// The call target for a name server, with `registerBrokerTimeoutMills` as its timeout.
     fn target<'a>(&self, server: &'a str) -> Target<'a> {
         let timeout = self.config.get().broker.register_broker_timeout_mills;
         Target::new(server, Duration::from_millis(timeout.max(100) as u64))
     }
 
-    /// Calls every name server at once, and returns the outcomes.
     async fn call_all<T>(&self, call: impl Fn(Target<'_>) -> Call<T>) -> Vec<Result<T, PeerError>> {
         let servers = name_servers_of(&self.config.get());
         let calls = servers
@@ -329,8 +316,6 @@ impl Registrar {
         if answer.refusal.is_some() && topic.is_some() {
             return CallOutcome::SingleTopicRefused;
         }
-        // The answer also says whether the cluster has a catalog (cluster-wide settings), and gives the name server's
-        // time.
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         if refusal.is_none() {
             self.log.catch_up.on_name_server_answer(answer.has_catalog);
@@ -411,7 +396,6 @@ impl Registrar {
         }
     }
 
-    /// Builds the body of a full registration.
     fn encode_full(&self) -> EncodedRegistration {
         let broker_id = self.config.get().broker.broker_id;
         if broker_id == MASTER_ID {
@@ -427,11 +411,10 @@ impl Registrar {
         }
     }
 
-    /// Builds a registration's body. Restricts the topics by `brokerPermission`, and further if the broker set is being
-    /// taken out of service. Compresses the body if that is configured or it is too long.
+    /// Restricts the topics by `brokerPermission`, and further if the broker set is being taken out of service.
+    /// Compresses the body if that is configured or it is too long.
     fn encode(&self, mut topics: FullTopicTable) -> EncodedRegistration {
         let config = self.config.to_arc();
-        // A single topic is not compressed.
         let wants_compression =
             config.broker.compressed_register && topics.topic_config_table.len() > 1;
         mask_permissions(&mut topics.topic_config_table, &config);
@@ -484,7 +467,6 @@ impl Registrar {
             .register(self.target(server), &header, extras, body.bytes)
     }
 
-    /// Whether a name server has other versions of this broker's topics.
     async fn version_differs(self: &Arc<Self>) -> bool {
         let local_version = self.topics.version();
         let identity = &self.identity;
@@ -542,7 +524,6 @@ fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerCon
     }
 }
 
-/// Awaits a call to a name server, and logs a warning if there is no answer.
 async fn warn_if_unanswered<T>(server: &str, call: Call<T>) -> Result<T, PeerError> {
     let outcome = call.await;
     if let Err(PeerError::Call(error)) = &outcome {

@@ -20,7 +20,6 @@ pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// registration retries.
 const RETRY_BACKOFF_SECS: [u64; 4] = [1, 2, 4, 8];
 
-/// The configured name servers.
 #[derive(Debug, Default)]
 pub(super) struct NameServers(BTreeMap<String, NameServer>);
 
@@ -31,7 +30,6 @@ struct NameServer {
     in_flight: Option<Call>,
     /// The server did not answer in time: changes do not wait for it until it answers again.
     is_unresponsive: bool,
-    /// The server has answered a registration before.
     has_answered: bool,
     accepts_single_topic: bool,
     /// Number of unanswered calls in a row.
@@ -60,7 +58,6 @@ impl NameServer {
     }
 }
 
-/// How a call ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallOutcome {
     NoAnswer,
@@ -68,13 +65,11 @@ pub(super) enum CallOutcome {
     SingleTopicRefused,
     /// The server has registered the change, or refused it.
     Answered {
-        /// The server accepts a registration with a single topic.
         accepts_single_topic: bool,
     },
 }
 
 impl NameServers {
-    /// Sets the list of configured name servers.
     pub(super) fn set_configured(&mut self, names: Vec<String>) {
         self.0.retain(|name, _| names.contains(name));
         for name in names {
@@ -106,7 +101,6 @@ impl NameServers {
         called
     }
 
-    /// Records the outcome of a call, and schedules a retry if it was not answered.
     pub(super) fn finish_call(&mut self, name: &str, outcome: CallOutcome, now: Instant) {
         let Some(server) = self.0.get_mut(name) else {
             return;
